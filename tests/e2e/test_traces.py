@@ -1,9 +1,8 @@
 """Sends each system's example requests, and checks the traces that arrive at rotel, a collector
 that we did not write. The requests are those of the console's Traffic switch."""
 
-import pytest
-
-from support import cli, rotel, topology
+from support import cli, rotel
+from support.fixtures import each_system
 from support.wait import wait_until
 
 # For each system: how many of its processes one trace must span, and spans that it must contain.
@@ -12,11 +11,11 @@ SHAPES = {
     "chord": (3, {"Replicate"}),
     "gossip": (6, {"Rumors", "Report"}),
     "multicast": (3, {"Batch", "Ack"}),
-    "overlay": (6, {"Request"}),
+    "overlay": (6, {"queue", "work", "Forward to B"}),
     "pipeline": (3, {"square", "Receive", "Assign"}),
     "primes": (1, {"IsPrime"}),
     "raft": (5, {"AppendEntries", "AppendEntriesResponse", "persist"}),
-    "tasks": (2, {"wait in queue", "Assignment"}),
+    "tasks": (2, {"wait in queue", "send tasks", "process tasks"}),
     "text": (1, {"ensemble.text.v1.TextService/Reverse"}),
     "tokenring": (2, {"TokenRequest", "Token"}),
     "transfer": (1, {"Put"}),
@@ -37,8 +36,8 @@ def complete_trace(spans: list[rotel.Span], system: str) -> list[rotel.Span]:
     raise AssertionError(f"the largest trace: {[(span.instance, span.name) for span in largest]}")
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("system", topology.SYSTEMS)
+# For every change, `cargo test` already checks the other systems' spans.
+@each_system(smoke=["gossip", "multicast", "tokenring"])
 def test_example_request_is_one_connected_trace(exported_spans, tmp_path, system):
     with cli.up(system, tmp_path):
         wait_until("a trace is complete", lambda: complete_trace(exported_spans(), system), 0.5)

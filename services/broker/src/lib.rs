@@ -14,6 +14,7 @@
 //! | `compat.rs` | correlates the replies of legacy workers with requests |
 //! | `topics.rs` | the topics that a subscriber has subscribed to |
 //! | `traces.rs` | request metrics and spans, and how the trace context is passed on |
+//! | `reachability.rs` | reports which workers the broker can reach |
 //! | `server.rs`, `outbox.rs` | the connections, and the send queue of each peer |
 //! | `client.rs` | a client of the service port or of the compat sockets |
 //! | `worker.rs` | a worker, and what it computes |
@@ -27,6 +28,7 @@ mod compat;
 mod compat_sockets;
 mod outbox;
 mod queue;
+mod reachability;
 mod role;
 mod router;
 mod server;

@@ -491,6 +491,12 @@ impl Queue {
         self.workers.values().any(|worker| worker.service == service && !worker.is_stalled)
     }
 
+    /// Whether a worker makes progress on its requests, or `None` if it has none.
+    pub(crate) fn makes_progress(&self, worker: PeerId) -> Option<bool> {
+        let worker = self.workers.get(&worker).filter(|worker| !worker.requests.is_empty())?;
+        Some(!worker.is_stalled)
+    }
+
     /// Returns the pending requests of this service.
     pub(crate) fn pending(&self, service: &[u8]) -> impl Iterator<Item = (RequestId, &[Bytes])> {
         let requests = self.requests.iter().filter(move |(_, request)| request.service == service);

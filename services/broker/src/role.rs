@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use chassis::client::channel::is_address;
-use chassis::telemetry::Requests;
 use chassis::{Chassis, Environment, Role, Services, Settings as _, Start, advice};
 use tokio::task::JoinSet;
 
 use crate::queue::Limits;
 use crate::router::Port;
 use crate::server::Broker;
-use crate::traces::PROTOCOL;
 use crate::worker::{self, Endpoint, Handler, Worker};
 use crate::zmtp::{MESSAGE_LIMIT, Options};
 
@@ -199,7 +197,7 @@ async fn broker(mut chassis: Chassis) -> anyhow::Result<()> {
     for (port, number) in settings.ports() {
         let address = resolve(&settings.host, number)?;
         let broker = broker.clone();
-        let serve = move |stream, _| broker.clone().serve(port, stream);
+        let serve = move |stream, from| broker.clone().serve(port, stream, from);
         tasks.spawn(chassis.listen_tcp(port.purpose(), address, serve).await?);
     }
     let timers = broker.clone();
@@ -218,11 +216,13 @@ async fn broker(mut chassis: Chassis) -> anyhow::Result<()> {
 
 async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow::Result<()> {
     let settings: WorkerSettings = chassis.environment.read()?;
-    let options =
-        Options { heartbeat_interval: settings.heartbeat, network: chassis.faults.network() };
+    let options = Options {
+        heartbeat_interval: settings.heartbeat,
+        network: chassis.faults.network(),
+        instance: Some(chassis.telemetry.instance().to_owned()),
+    };
     let id = settings.id.as_deref().unwrap_or(name);
-    let requests = Requests::new(&chassis.telemetry, PROTOCOL);
-    let worker = Worker::new(id.to_owned(), handler, options, requests);
+    let worker = Worker::new(id.to_owned(), handler, options, &chassis.telemetry);
     let shutdown = chassis.shutdown.clone();
     let observed = worker.clone();
     let work = async {

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bytes::Bytes;
-use chassis::telemetry::{RequestRate, Requests, SentRequest, ServedRequest};
+use chassis::telemetry::{RequestRate, Requests, SentRequest, ServedRequest, Telemetry};
 use chassis::{Events, advice, excerpt, log_limited};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -19,10 +20,11 @@ use tokio::sync::watch;
 use crate::compat::{CompatRequest, Correlator, Route};
 use crate::outbox::Outbox;
 use crate::queue::{self, Effect, Limits, PeerId, Queue, RequestId, ReturnAddress, service_name};
+use crate::reachability::KnownWorkers;
 use crate::topics::Topics;
 use crate::traces::{self, ACCEPTS_CONTEXT, ERROR_REPLY, Measurements, PROTOCOL};
 use crate::worker::{GCD, IS_PRIME};
-use crate::zmtp::{self, error_of, split_envelope};
+use crate::zmtp::{self, split_envelope};
 
 /// The error that a stopping broker returns for its pending requests.
 pub const SHUTTING_DOWN: &str = "the broker is shutting down; retry later";
@@ -33,6 +35,8 @@ const READY_REQUEST: RequestId = 0;
 const JOIN_DELAY: Duration = Duration::from_millis(300);
 /// The maximum number of clients that a view lists.
 const CLIENTS_LIMIT: usize = 12;
+/// The maximum number of skipped workers that a trace shows.
+const SKIPPED_LIMIT: usize = 4;
 
 /// A socket of the broker. The first four are the compat sockets (`docs/origin.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -105,6 +109,8 @@ pub(crate) struct Ack {
 
 #[derive(Debug, Default)]
 struct Connection {
+    /// The peer's instance id, or else its address.
+    name: String,
     outbox: Outbox,
     is_worker: bool,
     topics: Topics,
@@ -114,6 +120,10 @@ struct Connection {
     rate: RequestRate,
     /// Whether a worker has asked for trace contexts.
     accepts_context: bool,
+    /// How often a worker has promised to send a heartbeat while it is idle.
+    heartbeat_interval: Option<Duration>,
+    /// The time of a worker's last reply or heartbeat.
+    last_heard: Duration,
     /// The spans of the traced requests to which a worker has not replied yet.
     traced: BTreeMap<RequestId, SentRequest>,
 }
@@ -133,6 +143,7 @@ pub(crate) struct Router {
     is_stopping: bool,
     queue: Queue,
     measurements: Measurements,
+    known_workers: KnownWorkers,
     correlator: Correlator,
     /// When pending requests are resent to the legacy workers, because one has joined.
     resend_at: Option<Duration>,
@@ -148,7 +159,7 @@ impl Router {
         service_port: u16,
         limits: Limits,
         events: Events,
-        requests: Requests,
+        telemetry: &Arc<Telemetry>,
     ) -> Self {
         Self {
             service_port,
@@ -156,7 +167,8 @@ impl Router {
             events,
             is_stopping: false,
             queue: Queue::new(limits),
-            measurements: Measurements::new(requests),
+            measurements: Measurements::new(Requests::new(telemetry, PROTOCOL)),
+            known_workers: KnownWorkers::new(telemetry.reachability()),
             correlator: Correlator::default(),
             resend_at: None,
             connections: BTreeMap::new(),
@@ -202,6 +214,7 @@ impl Router {
         now: Duration,
         port: Port,
         is_worker: bool,
+        name: String,
         outbox: Outbox,
     ) -> PeerId {
         if port == Port::WorkerOutputs {
@@ -212,14 +225,21 @@ impl Router {
             outbox.push(assignment(READY_REQUEST, None, &[Bytes::new()]));
         }
         self.last_peer += 1;
-        let connection = Connection { outbox, is_worker, ..Connection::default() };
+        let connection = Connection { name, outbox, is_worker, ..Connection::default() };
         self.connections.insert((port, self.last_peer), connection);
         self.last_peer
     }
 
-    /// Removes a disconnected peer.
-    pub(crate) fn leave(&mut self, now: Duration, port: Port, peer: PeerId) {
-        self.connections.remove(&(port, peer));
+    /// Removes a disconnected peer. A worker that `has_vanished` is reported as unreachable.
+    pub(crate) fn leave(&mut self, now: Duration, port: Port, peer: PeerId, has_vanished: bool) {
+        let Connection { name, is_worker, traced, .. } =
+            self.connections.remove(&(port, peer)).expect("it has joined");
+        for attempt in traced.into_values() {
+            attempt.fail("UNAVAILABLE", &format!("the connection to {name} was closed"));
+        }
+        if is_worker && !has_vanished {
+            self.known_workers.forget(peer);
+        }
         self.queue.leave(now, peer);
         self.send_effects();
     }
@@ -235,6 +255,7 @@ impl Router {
     pub(crate) fn tick(&mut self, now: Duration) {
         self.queue.tick(now);
         self.send_effects();
+        self.report_workers(now);
         self.correlator.expire(now);
         let resend = self.resend_at.take_if(|time| *time <= now).is_some();
         for service in [IS_PRIME.service, GCD.service].map(str::as_bytes) {
@@ -248,6 +269,33 @@ impl Router {
                 self.send_to_legacy_workers(now, request, id, resend);
             }
         }
+    }
+
+    /// Reports which workers respond, and fails the attempts that have ended in a stall.
+    fn report_workers(&mut self, now: Duration) {
+        self.known_workers.update(now, |peer| {
+            let worker = self.connections.get(&(Port::Service, peer))?;
+            let is_on_time =
+                |interval| now < worker.last_heard + interval + self.limits.stall_timeout;
+            // A busy worker sends no heartbeats.
+            Some(
+                self.queue
+                    .makes_progress(peer)
+                    .unwrap_or(worker.heartbeat_interval.is_none_or(is_on_time)),
+            )
+        });
+        for (&(_, peer), Connection { name, traced, .. }) in &mut self.connections {
+            if !traced.is_empty() && self.queue.makes_progress(peer) == Some(false) {
+                // A long job looks like a stall, and can succeed while its request is pending.
+                for (_, attempt) in traced.extract_if(.., |&id, _| !self.queue.is_pending(id)) {
+                    attempt.fail("DEADLINE_EXCEEDED", &format!("{name} did not reply in time"));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn on_heartbeat(&mut self, now: Duration, port: Port, peer: PeerId) {
+        self.connections.get_mut(&(port, peer)).expect("it has joined").last_heard = now;
     }
 
     /// See [`Queue::on_transfer`].
@@ -319,6 +367,7 @@ impl Router {
         Ok(ack)
     }
 
+    /// Starts to measure a request. If all workers of its service are down, its trace names them.
     fn measure(
         &self,
         port: Port,
@@ -327,7 +376,15 @@ impl Router {
         body: &anyhow::Result<Vec<Bytes>>,
     ) -> ServedRequest {
         let rate = &self.connections[&(port, client)].rate;
-        self.measurements.start(envelope, body.as_deref().unwrap_or_default(), rate)
+        let body = body.as_deref().unwrap_or_default();
+        let served = self.measurements.start(envelope, body, rate);
+        if served.span().is_sampled() && !self.queue.has_healthy_worker(&service_name(body)) {
+            for name in self.known_workers.names(&service_name(body)).take(SKIPPED_LIMIT) {
+                let reason = format!("skipped {name}, which is disconnected or stalled");
+                traces::start_attempt(served.span(), body, name).fail("UNAVAILABLE", &reason);
+            }
+        }
+        served
     }
 
     fn on_request(
@@ -362,10 +419,14 @@ impl Router {
     ) {
         let id = envelope.first().and_then(|id| id.as_ref().try_into().ok());
         let connection = self.connections.get_mut(&(Port::Service, worker)).expect("it has joined");
+        connection.last_heard = now;
         match (id.map(RequestId::from_be_bytes), body) {
             (Some(READY_REQUEST), Ok(body)) => {
                 connection.accepts_context =
                     body.get(1).is_some_and(|frame| frame == ACCEPTS_CONTEXT);
+                let heartbeat_ms = body.get(2).and_then(|ms| str::from_utf8(ms).ok()?.parse().ok());
+                connection.heartbeat_interval = heartbeat_ms.map(Duration::from_millis);
+                self.known_workers.add(now, &connection.name, worker, &service_name(&body));
                 self.queue.join(now, worker, body.into_iter().next().unwrap_or_default());
             }
             (Some(READY_REQUEST), Err(reason)) => {
@@ -373,9 +434,9 @@ impl Router {
             }
             (Some(id), body) => {
                 if let Some(sent) = connection.traced.remove(&id) {
-                    match body.as_deref().map(error_of) {
+                    match body.as_deref().map(traces::error_status) {
                         Ok(None) => sent.succeed(),
-                        Ok(Some(_)) => sent.fail("UNKNOWN", ERROR_REPLY),
+                        Ok(Some(status)) => sent.fail(status, ERROR_REPLY),
                         Err(reason) => sent.fail("RESOURCE_EXHAUSTED", &reason.to_string()),
                     }
                 }
@@ -404,7 +465,7 @@ impl Router {
             let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
             if has_legacy_worker {
                 log_limited!(INFO, "lines", "passed a line from client_inputs to worker_inputs");
-                traces::record_publication(served.span(), &body);
+                traces::record_publication(served.span());
             }
             let has_worker = self.queue.has_worker(&service);
             let id =
@@ -499,7 +560,7 @@ impl Router {
         if has_worker && (self.correlator.record(now, request, Some(id)) || resend) {
             self.publish(Port::WorkerInputs, &frames);
             if let Some(span) = self.measurements.span(id) {
-                traces::record_publication(span, &frames);
+                traces::record_publication(span);
             }
         }
     }
@@ -513,10 +574,10 @@ impl Router {
             match effect {
                 Effect::Assign(worker, id, body) => self.assign(worker, id, &body),
                 Effect::Reply(id, return_address, body) => {
-                    let is_error = error_of(&body).is_some();
-                    self.measurements.end(id, is_error.then_some(("UNKNOWN", ERROR_REPLY)));
+                    let error = traces::error_status(&body);
+                    self.measurements.end(id, error.map(|status| (status, ERROR_REPLY)));
                     // Legacy workers ignore malformed lines, so their clients expect no error.
-                    if !is_error || return_address.envelope.is_some() {
+                    if error.is_none() || return_address.envelope.is_some() {
                         self.reply(return_address, &body);
                     }
                 }
@@ -533,7 +594,7 @@ impl Router {
         let Some(connection) = self.connections.get_mut(&(Port::Service, worker)) else { return };
         let mut context = None;
         let _entered = self.measurements.span(id).map(|span| {
-            let sent = SentRequest::start(span, PROTOCOL, traces::method(body));
+            let sent = traces::start_attempt(span, body, &connection.name);
             context = sent.span().to_text().filter(|_| connection.accepts_context);
             connection.traced.insert(id, sent);
             span.enter()

@@ -1,6 +1,7 @@
 //! The broker's connections: each one has a task that reads its messages and writes its outbox.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -8,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use chassis::clock::Stopwatch;
 use chassis::server::body_limits::{BUFFER_LIMIT, BufferPool};
-use chassis::telemetry::Requests;
 use chassis::{Chassis, NetworkFaults, Shutdown};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout};
 use crate::outbox::Outbox;
 use crate::queue::{Limits, PeerId};
 use crate::router::{Port, Router, View};
-use crate::traces::PROTOCOL;
 use crate::zmtp::{self, Input, Peer, Received};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -41,17 +40,18 @@ pub(crate) struct Broker {
     started: Stopwatch,
     shutdown: Shutdown,
     network: NetworkFaults,
+    instance: Arc<str>,
 }
 
 impl Broker {
     pub(crate) fn new(chassis: &Chassis, port: u16, limits: Limits) -> Self {
-        let requests = Requests::new(&chassis.telemetry, PROTOCOL);
-        let router = Router::new(port, limits, chassis.events.clone(), requests);
+        let instance = chassis.telemetry.instance().into();
+        let router = Router::new(port, limits, chassis.events.clone(), &chassis.telemetry);
         let router = Arc::new(Mutex::new(router));
         let shutdown = chassis.shutdown.clone();
         let network = chassis.faults.network();
         let buffers = BufferPool::new(BUFFER_LIMIT.max(2 * limits.max_message_bytes));
-        Self { router, limits, buffers, started: Stopwatch::start(), shutdown, network }
+        Self { router, limits, buffers, started: Stopwatch::start(), shutdown, network, instance }
     }
 
     fn router(&self) -> MutexGuard<'_, Router> {
@@ -76,8 +76,8 @@ impl Broker {
     }
 
     /// Serves a peer until it disconnects or violates the protocol.
-    pub(crate) async fn serve(self, port: Port, stream: TcpStream) {
-        match self.serve_connection(port, stream).await {
+    pub(crate) async fn serve(self, port: Port, stream: TcpStream, from: SocketAddr) {
+        match self.serve_connection(port, stream, from).await {
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(?port, %reason, "closed a connection that violated the protocol");
             }
@@ -86,7 +86,12 @@ impl Broker {
         }
     }
 
-    async fn serve_connection(&self, port: Port, stream: TcpStream) -> io::Result<()> {
+    async fn serve_connection(
+        &self,
+        port: Port,
+        stream: TcpStream,
+        from: SocketAddr,
+    ) -> io::Result<()> {
         let mut shutdown = self.shutdown.clone();
         let limit = self.limits.max_message_bytes;
         let accepting = zmtp::accept(
@@ -94,6 +99,7 @@ impl Broker {
             limit,
             self.buffers.reservation(),
             |socket| port.socket(socket),
+            &self.instance,
             self.network.clone(),
         );
         let (peer, input, output) = tokio::select! {
@@ -101,7 +107,9 @@ impl Broker {
             () = shutdown.requested() => return Ok(()),
         };
         let outbox = Outbox::default();
-        let id = self.router().join(self.started.elapsed(), port, peer.is("REP"), outbox.clone());
+        let name = peer.instance.clone().unwrap_or_else(|| from.to_string());
+        let id =
+            self.router().join(self.started.elapsed(), port, peer.is("REP"), name, outbox.clone());
         let on_transfer = |bytes| self.router().on_transfer(id, bytes);
         let mut writing = pin!(outbox.write_to(output, &self.network, on_transfer));
         let result = tokio::select! {
@@ -113,7 +121,9 @@ impl Broker {
                 timeout(LINGER, writing).await.unwrap_or(Ok(()))
             }
         };
-        self.router().leave(self.started.elapsed(), port, id);
+        // Only our own workers say goodbye, so any other peer may have left on purpose.
+        let has_vanished = result.is_err() && peer.instance.is_some();
+        self.router().leave(self.started.elapsed(), port, id, has_vanished);
         result
     }
 
@@ -154,10 +164,12 @@ impl Broker {
                 Received::Truncated(frames, limit) => (frames, Some(limit)),
                 Received::Ping(context) if outbox.bytes() < self.limits.max_queue_bytes => {
                     outbox.push(zmtp::pong(&context));
+                    self.router().on_heartbeat(self.started.elapsed(), port, id);
                     expects_pongs = true;
                     continue;
                 }
-                Received::Ping(_) | Received::Ready(_) | Received::Other => continue,
+                Received::Disconnect => return Ok(()),
+                Received::Ping(_) | Received::Ready(..) | Received::Other => continue,
             };
             workers_are_replying |= published.has_changed().unwrap_or_default();
             published.mark_unchanged();

@@ -7,10 +7,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chassis::telemetry::{RequestRate, Requests, ServedRequest, Span, names};
+use chassis::telemetry::{RequestRate, Requests, SentRequest, ServedRequest, Span, names};
 use tracing::info_span;
 
 use crate::queue::{RequestId, service_name};
+use crate::worker::MALFORMED;
+use crate::zmtp::error_of;
 
 /// The name of the protocol in spans and metrics.
 pub(crate) const PROTOCOL: &str = "zeromq";
@@ -42,15 +44,24 @@ pub(crate) fn parent(envelope: &[Bytes]) -> Span {
     }
 }
 
+/// Returns the status of a worker's reply if it is an error.
+pub(crate) fn error_status(reply: &[Bytes]) -> Option<&'static str> {
+    Some(if error_of(reply)?.starts_with(MALFORMED) { "INVALID_ARGUMENT" } else { "UNKNOWN" })
+}
+
+/// Starts the span of one attempt to pass a request to a worker.
+pub(crate) fn start_attempt(parent: &Span, body: &[Bytes], worker: &str) -> SentRequest {
+    SentRequest::start(parent, PROTOCOL, method(body)).naming(worker)
+}
+
 /// Records that a request was published to the legacy workers, whose messages carry no context.
-pub(crate) fn record_publication(parent: &Span, body: &[Bytes]) {
+pub(crate) fn record_publication(parent: &Span) {
     if !parent.is_sampled() {
         return;
     }
     let _parent = parent.enter();
     let _span = info_span!(
-        "publish",
-        otel.name = method(body),
+        "publish worker_inputs",
         otel.kind = "producer",
         { names::MESSAGING_SYSTEM } = PROTOCOL,
         { names::MESSAGING_OPERATION_NAME } = "publish",

@@ -10,7 +10,9 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use chassis::client::Backoff;
 use chassis::clock::{Stopwatch, timeout};
-use chassis::telemetry::{RequestRate, Requests, ServedRequest, Span};
+use chassis::telemetry::{
+    PeerStatus, Reachability, RequestRate, Requests, ServedRequest, Span, Telemetry,
+};
 use chassis::{Flow, Shutdown, excerpt, log_limited};
 use num_bigint::BigInt;
 use num_integer::Integer as _;
@@ -20,7 +22,7 @@ use tokio::sync::watch;
 use zeromq::PubSocket;
 
 use crate::compat_sockets::CompatSocket;
-use crate::traces::{self, ACCEPTS_CONTEXT};
+use crate::traces::{self, ACCEPTS_CONTEXT, PROTOCOL};
 use crate::zmtp::{Connection, HEARTBEAT_LIVENESS, Options, error_of, split_envelope};
 
 /// The maximum number of digits, so that no request takes long.
@@ -31,6 +33,10 @@ const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Dura
 /// The worker doesn't warn about a missing broker for this long, because the broker may be
 /// starting.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// How long a stopping worker waits for the broker to close the connection.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// An error reply that begins like this blames the client.
+pub(crate) const MALFORMED: &str = "the request is malformed";
 
 /// The implementation of a service.
 #[derive(Debug)]
@@ -90,7 +96,7 @@ impl Handler {
     /// Returns the error message for a malformed request.
     pub fn usage_error(&self) -> String {
         let usage = self.usage;
-        format!("the request is malformed; send `{usage}` with integers of at most 1,000 digits")
+        format!("{MALFORMED}; send `{usage}` with integers of at most 1,000 digits")
     }
 }
 
@@ -119,6 +125,7 @@ pub(crate) struct Worker {
     handler: &'static Handler,
     options: Options,
     requests: Requests,
+    reachability: Reachability,
     replies: Arc<AtomicU64>,
     pub(crate) is_connected: watch::Sender<bool>,
 }
@@ -128,13 +135,14 @@ impl Worker {
         name: String,
         handler: &'static Handler,
         options: Options,
-        requests: Requests,
+        telemetry: &Arc<Telemetry>,
     ) -> Self {
         Self {
             name,
             handler,
             options,
-            requests,
+            requests: Requests::new(telemetry, PROTOCOL),
+            reachability: telemetry.reachability(),
             replies: Arc::default(),
             is_connected: watch::Sender::default(),
         }
@@ -147,24 +155,32 @@ impl Worker {
 
     /// Serves requests until shutdown. Reconnects when the connection is lost.
     pub(crate) async fn run(&self, endpoint: &Endpoint, mut shutdown: Shutdown) {
+        let (Endpoint::Service(address) | Endpoint::Compat { inputs: address, .. }) = endpoint;
+        let mut status = self.reachability.peer(address);
+        let mut connection = None;
         let working = async {
             let mut backoff = RECONNECT_BACKOFF;
             let mut disconnected = Stopwatch::start();
             loop {
                 let Err(reason) = match endpoint {
-                    Endpoint::Service(address) => self.serve(address).await,
+                    Endpoint::Service(address) => {
+                        self.serve(address, &mut connection, &mut status).await
+                    }
                     Endpoint::Compat { inputs, outputs } => {
-                        self.serve_compat(inputs, outputs).await
+                        self.serve_compat(inputs, outputs, &status).await
                     }
                 };
+                connection = None;
                 let reason = format!("{reason:#}");
                 let was_connected = self.is_connected.send_replace(false);
                 if was_connected {
                     tracing::info!("disconnected from the broker: {reason}");
+                    status.set_reachable(false);
                     backoff.reset();
                     disconnected = Stopwatch::start();
                 }
                 if disconnected.elapsed() >= QUIET_PERIOD {
+                    status.set_reachable(false);
                     tracing::warn!(?endpoint, %reason, "cannot connect to the broker; retrying");
                 }
                 backoff.wait().await;
@@ -175,10 +191,24 @@ impl Worker {
             () = shutdown.requested() => (),
             () = working => (),
         }
+        if let Some(connection) = connection {
+            // If this fails, the broker reports this worker as unreachable for a while.
+            let _ = timeout(DISCONNECT_TIMEOUT, connection.disconnect()).await;
+        }
     }
 
-    async fn serve(&self, address: &str) -> anyhow::Result<Infallible> {
-        let mut broker = Connection::open_with(address, "REP", self.options.clone()).await?;
+    /// Opens a `connection` and serves it. The `status` takes the name that the broker sends.
+    async fn serve(
+        &self,
+        address: &str,
+        connection: &mut Option<Connection>,
+        status: &mut PeerStatus,
+    ) -> anyhow::Result<Infallible> {
+        let broker =
+            connection.insert(Connection::open_with(address, "REP", self.options.clone()).await?);
+        *status = self.reachability.peer(broker.peer.instance.as_deref().unwrap_or(address));
+        status.set_reachable(true);
+        broker.status = status.clone();
         self.is_connected.send_replace(true);
         let rate = RequestRate::default();
         loop {
@@ -186,7 +216,9 @@ impl Worker {
             if request == [Bytes::new()] {
                 // The broker's first request is empty. Its reply names the service and the worker.
                 let names = format!("{} {}", self.handler.service, self.name);
-                broker.send(&envelope, &[names.into(), ACCEPTS_CONTEXT.into()]).await?;
+                let heartbeat_ms = self.options.heartbeat_interval.as_millis().to_string();
+                let ready = [names.into(), ACCEPTS_CONTEXT.into(), heartbeat_ms.into()];
+                broker.send(&envelope, &ready).await?;
                 continue;
             }
             let mut served = self.requests.start(self.handler.service);
@@ -199,13 +231,19 @@ impl Worker {
         }
     }
 
-    async fn serve_compat(&self, inputs: &str, outputs: &str) -> anyhow::Result<Infallible> {
-        let Options { heartbeat_interval, network } = &self.options;
+    async fn serve_compat(
+        &self,
+        inputs: &str,
+        outputs: &str,
+        status: &PeerStatus,
+    ) -> anyhow::Result<Infallible> {
+        let Options { heartbeat_interval, network, .. } = &self.options;
         let max_silence = *heartbeat_interval * HEARTBEAT_LIVENESS;
         network.transmit(Flow::Outgoing).await;
         // In this order, the server can subscribe to replies before the first request arrives.
         let mut outputs = CompatSocket::<PubSocket>::connect(outputs).await?;
         let mut inputs = CompatSocket::subscribe(inputs, self.handler.service).await?;
+        status.set_reachable(true);
         self.is_connected.send_replace(true);
         let rate = RequestRate::default();
         loop {

@@ -18,7 +18,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use chassis::client::channel::connect_tcp;
 use chassis::clock::timeout;
 use chassis::server::body_limits::{INCOMPLETE_TIMEOUT, Reservation};
-use chassis::{Delivery, Flow, NetworkFaults};
+use chassis::telemetry::PeerStatus;
+use chassis::{Delivery, Flow, NetworkFaults, excerpt};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -47,6 +48,8 @@ const MORE: u8 = 1;
 const LONG: u8 = 2;
 const COMMAND: u8 = 4;
 const SOCKET_TYPE: &[u8] = b"Socket-Type";
+/// The READY property in which our worker sends its instance id. The broker responds with its own.
+const INSTANCE: &[u8] = b"X-Ensemble-Instance";
 
 /// A message or a command from a peer.
 #[derive(Debug, PartialEq)]
@@ -55,8 +58,10 @@ pub(crate) enum Received {
     Message(Vec<Bytes>),
     /// The first frames of a message that was skipped.
     Truncated(Vec<Bytes>, Limit),
-    /// The READY command of the handshake, with the peer's socket type, such as `REQ`.
-    Ready(Bytes),
+    /// The READY command of the handshake, with the peer's socket type and its instance id.
+    Ready(Bytes, Option<String>),
+    /// Our own command, with which a worker announces that it is stopping.
+    Disconnect,
     /// A heartbeat with its context, which the PONG repeats.
     Ping(Bytes),
     /// Another command, which needs no reply.
@@ -211,15 +216,19 @@ fn command(mut body: Bytes) -> io::Result<Received> {
     match &*take::<1>(&mut body)? {
         b"READY" => {
             let mut socket = Bytes::new();
+            let mut instance = None;
             while !body.is_empty() {
                 let name = take::<1>(&mut body)?;
                 let value = take::<4>(&mut body)?;
                 if name.eq_ignore_ascii_case(SOCKET_TYPE) {
                     socket = value;
+                } else if name.eq_ignore_ascii_case(INSTANCE) {
+                    instance = Some(excerpt(value));
                 }
             }
-            Ok(Received::Ready(socket))
+            Ok(Received::Ready(socket, instance))
         }
+        b"DISCONNECT" => Ok(Received::Disconnect),
         // The first two bytes are the TTL. The context of at most 16 bytes follows.
         b"PING" if body.len() >= 2 => Ok(Received::Ping(body.slice(2..body.len().min(18)))),
         // Converts both commands to their ZMTP 3.0 form: a message that begins with 1 or 0.
@@ -269,11 +278,15 @@ fn write_command(output: &mut Vec<u8>, name: &str, body: &[u8]) {
     write_frame(output, COMMAND, &[&[name.len() as u8], name.as_bytes(), body].concat());
 }
 
-fn write_ready(output: &mut Vec<u8>, socket: &str) {
-    let mut body = vec![SOCKET_TYPE.len() as u8];
-    body.extend(SOCKET_TYPE);
-    body.extend((socket.len() as u32).to_be_bytes());
-    body.extend(socket.as_bytes());
+fn write_ready(output: &mut Vec<u8>, socket: &str, instance: Option<&str>) {
+    let mut body = Vec::new();
+    for (name, value) in [(SOCKET_TYPE, Some(socket)), (INSTANCE, instance)] {
+        let Some(value) = value else { continue };
+        body.push(name.len() as u8);
+        body.extend(name);
+        body.extend((value.len() as u32).to_be_bytes());
+        body.extend(value.as_bytes());
+    }
     write_command(output, "READY", &body);
 }
 
@@ -295,6 +308,8 @@ pub(crate) struct Peer {
     socket: Bytes,
     /// Whether it replies to heartbeats, which ZMTP 3.1 added.
     pub(crate) has_heartbeats: bool,
+    /// Its instance id, if it is our broker or one of our workers.
+    pub(crate) instance: Option<String>,
 }
 
 impl Peer {
@@ -407,10 +422,10 @@ impl Input {
         {
             return Err(not_zmtp());
         }
-        let Received::Ready(socket) = self.receive(|_| ()).await? else {
+        let Received::Ready(socket, instance) = self.receive(|_| ()).await? else {
             return Err(violation("the peer does not accept this socket type"));
         };
-        Ok(Peer { socket, has_heartbeats: peer_greeting[10..12] >= [3, 1][..] })
+        Ok(Peer { socket, instance, has_heartbeats: peer_greeting[10..12] >= [3, 1][..] })
     }
 }
 
@@ -422,6 +437,7 @@ pub(crate) async fn accept(
     limit: usize,
     reservation: Reservation,
     socket: impl Fn(&[u8]) -> Option<&'static str>,
+    instance: &str,
     network: NetworkFaults,
 ) -> io::Result<(Peer, Input, OwnedWriteHalf)> {
     let accepting = async {
@@ -429,9 +445,10 @@ pub(crate) async fn accept(
             Input::open(stream, limit, &greeting(), network).await?;
         input.decoder.reservation = Some(reservation);
         let socket = socket(&peer.socket);
+        let instance = peer.instance.is_some().then_some(instance);
         let mut reply = Vec::new();
         match socket {
-            Some(socket) => write_ready(&mut reply, socket),
+            Some(socket) => write_ready(&mut reply, socket, instance),
             None => write_command(&mut reply, "ERROR", b"\x11wrong socket type"),
         }
         output.write_all(&reply).await?;
@@ -447,6 +464,8 @@ pub(crate) struct Options {
     /// A heartbeat (PING) is sent when nothing was received for this time.
     pub(crate) heartbeat_interval: Duration,
     pub(crate) network: NetworkFaults,
+    /// The instance id to send in the handshake.
+    pub(crate) instance: Option<String>,
 }
 
 /// A connection to a server.
@@ -456,6 +475,10 @@ pub struct Connection {
     input: Input,
     output: OwnedWriteHalf,
     heartbeat_interval: Duration,
+    /// Reports whether the server answers heartbeats.
+    pub(crate) status: PeerStatus,
+    /// Whether a message may have been written only in part.
+    is_sending: bool,
 }
 
 impl Connection {
@@ -466,7 +489,7 @@ impl Connection {
     /// The server is unreachable, or rejects the handshake.
     pub async fn open(address: &str, socket: &str) -> io::Result<Self> {
         let network = NetworkFaults::default();
-        let options = Options { heartbeat_interval: HEARTBEAT_INTERVAL, network };
+        let options = Options { heartbeat_interval: HEARTBEAT_INTERVAL, network, instance: None };
         Self::open_with(address, socket, options).await
     }
 
@@ -474,20 +497,21 @@ impl Connection {
     pub(crate) async fn open_with(
         address: &str,
         socket: &str,
-        Options { heartbeat_interval, network }: Options,
+        Options { heartbeat_interval, network, instance }: Options,
     ) -> io::Result<Self> {
         let opening = async {
             // TCP keepalive covers servers that are too old for heartbeats.
             let stream = connect_tcp(address).await?;
             let mut handshake = greeting().to_vec();
-            write_ready(&mut handshake, socket);
+            write_ready(&mut handshake, socket, instance.as_deref());
             let (peer, input, output) =
                 Input::open(stream, MESSAGE_LIMIT, &handshake, network).await?;
             if socket == "REQ" && !peer.is("ROUTER") && !peer.is("REP") {
                 let peer_socket = String::from_utf8_lossy(&peer.socket);
                 return Err(violation(format!("{socket} cannot connect to {peer_socket}")));
             }
-            Ok(Self { peer, input, output, heartbeat_interval })
+            let status = PeerStatus::default();
+            Ok(Self { peer, input, output, heartbeat_interval, status, is_sending: false })
         };
         timeout(HANDSHAKE_TIMEOUT, opening).await?
     }
@@ -506,7 +530,7 @@ impl Connection {
                     return Err(violation("the message is too long"));
                 }
                 Some(Received::Ping(context)) => self.output.write_all(&pong(&context)).await?,
-                Some(Received::Ready(_) | Received::Other) => (),
+                Some(Received::Ready(..) | Received::Disconnect | Received::Other) => (),
                 None => match timeout(self.heartbeat_interval, self.input.read()).await {
                     Ok(read) => heartbeats = read.map(|()| 0)?,
                     Err(_) if !self.peer.has_heartbeats => (),
@@ -514,6 +538,8 @@ impl Connection {
                     Err(_) => heartbeats += self.ping().await.map(|()| 1)?,
                 },
             }
+            // The reply to the latest heartbeat may still be on its way.
+            self.status.set_reachable(heartbeats <= 1);
         }
     }
 
@@ -535,7 +561,22 @@ impl Connection {
     /// The connection is lost.
     pub async fn send(&mut self, envelope: &[Bytes], body: &[Bytes]) -> io::Result<()> {
         self.input.network.transmit(Flow::Outgoing).await;
-        self.output.write_all(&encode(envelope, body)).await
+        self.is_sending = true;
+        self.output.write_all(&encode(envelope, body)).await?;
+        self.is_sending = false;
+        Ok(())
+    }
+
+    /// Tells our own broker that this worker is stopping, so that it doesn't look like a crash.
+    pub(crate) async fn disconnect(mut self) -> io::Result<()> {
+        if self.peer.instance.is_none() || self.is_sending {
+            return Ok(());
+        }
+        let mut bytes = Vec::new();
+        write_command(&mut bytes, "DISCONNECT", &[]);
+        self.output.write_all(&bytes).await?;
+        // Closing with unread input would reset the connection, and could destroy the command.
+        tokio::io::copy(&mut self.input.stream, &mut tokio::io::sink()).await.map(drop)
     }
 }
 
@@ -610,8 +651,8 @@ mod tests {
     #[test]
     fn commands_are_decoded_and_malformed_ones_rejected() {
         let mut bytes = Vec::new();
-        write_ready(&mut bytes, "REP");
-        assert_eq!(decode(&bytes).unwrap(), Some(Received::Ready("REP".into())));
+        write_ready(&mut bytes, "REP", Some("a"));
+        assert_eq!(decode(&bytes).unwrap(), Some(Received::Ready("REP".into(), Some("a".into()))));
         for (name, body, expected) in [
             ("PING", &b"\0\x07id"[..], Received::Ping("id".into())),
             ("SUBSCRIBE", b"gcd", Received::Message(vec!["\x01gcd".into()])),

@@ -8,7 +8,7 @@ use chassis::client::channel::Connector;
 use rustix::process::Signal;
 use testing::collector::{Collector, ReceivedSpan, caller, children_named, hops};
 use testing::commands::Shell;
-use testing::http::served_requests;
+use testing::http::{served_requests, until_reported};
 use testing::process::{Process, free_address, port_of};
 use testing::wait::{until, until_logged};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
@@ -471,9 +471,9 @@ async fn request_is_traced_and_counted_by_the_broker_and_by_our_worker() {
     assert_eq!(hops(&spans, "gcd"), [("broker".to_owned(), "gcd".to_owned())]);
 
     client.request("gcd a b".into()).await.expect_err("these are not numbers");
-    for (address, error) in [(&broker.addresses[5], "UNKNOWN"), (&worker_side, "INVALID_ARGUMENT")]
-    {
-        assert_eq!(["OK", error].map(|status| served_requests(address, "gcd", status)), [1, 1]);
+    for address in [&broker.addresses[5], &worker_side] {
+        let count = |status| served_requests(address, "gcd", status);
+        assert_eq!(["OK", "INVALID_ARGUMENT"].map(count), [1, 1]);
     }
 }
 
@@ -494,5 +494,50 @@ async fn third_party_worker_gets_no_trace_context_and_its_death_fails_the_hop() 
     drop(worker);
     let first_error = |spans: &[ReceivedSpan]| spans.first().map(|span| span.error.clone());
     let (error, _) = collector.until(&trace, first_error).await;
-    assert_eq!(error.as_deref(), Some("no response arrived"));
+    assert!(error.expect("it has failed").contains("the connection to 127.0.0.1:"));
+}
+
+#[tokio::test]
+async fn faulty_peer_is_named_until_it_recovers_or_stops_cleanly() {
+    let collector = Collector::start();
+    let broker = Broker::with(&[
+        (TRACES, &collector.url()),
+        ("ENSEMBLE_INSTANCE", "hub"),
+        ("BROKER_STALL_TIMEOUT_MS", "500"),
+        ("BROKER_REQUEST_TIMEOUT_MS", "500"),
+    ])
+    .await;
+    let worker_side = free_address();
+    let variables = [
+        ("BROKER_ADDRESS", broker.addresses[SERVICE].clone()),
+        ("BROKER_SIDE_PORT", port_of(&worker_side)),
+        ("BROKER_HEARTBEAT_MS", "200".to_owned()),
+        ("ENSEMBLE_INSTANCE", "gcd-7".to_owned()),
+    ];
+    let start = || Process::start(env!("CARGO_BIN_EXE_broker-gcd"), variables.clone());
+    let reported = |value| until_reported(&broker.addresses[5], "gcd-7", value);
+    let mut client = broker::Client::connect(&broker.addresses[SERVICE..]).await.expect("a client");
+    for (number, signal, status) in
+        [(1, Signal::STOP, "DEADLINE_EXCEEDED"), (2, Signal::KILL, "UNAVAILABLE")]
+    {
+        let worker = start();
+        reported(Some("1")).await;
+        worker.signal(signal);
+        reported(Some("0")).await;
+        let (span, trace, _) = caller(number);
+        span.scope(client.request("gcd 4 6".into())).await.expect_err("no worker replies");
+        let is_hop = |span: &&ReceivedSpan| span.attributes.contains_key("ensemble.peer.instance");
+        let (hop, _) = collector.until(&trace, |spans| spans.iter().find(is_hop).cloned()).await;
+        assert_eq!(hop.attributes["error.type"], status);
+        assert!(hop.error.expect("it has failed").contains("gcd-7"));
+    }
+    let worker = start();
+    until_reported(&worker_side, "hub", Some("1")).await;
+    for (signal, value) in [(Signal::STOP, "0"), (Signal::CONT, "1")] {
+        broker.process.signal(signal);
+        until_reported(&worker_side, "hub", Some(value)).await;
+    }
+    reported(Some("1")).await;
+    worker.signal(Signal::TERM);
+    reported(None).await;
 }

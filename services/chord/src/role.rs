@@ -99,13 +99,8 @@ async fn prepare(
     match &node_config.source {
         Source::Registry(registry) => {
             ensure_port_is_free(chassis.address)?;
-            let registration = Registration::new(
-                chassis.connector.clone(),
-                registry,
-                &address,
-                stored.cloned(),
-                stored_ring,
-            );
+            let registration =
+                Registration::new(chassis, registry, &address, stored.cloned(), stored_ring);
             let registration = Arc::new(registration);
             let explained = registration.clone();
             let waiting = move || explained.waiting();

@@ -11,9 +11,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chassis::Chassis;
 use chassis::client::channel::Connector;
-use chassis::telemetry::Span;
+use chassis::telemetry::{Reachability, Span};
 use tokio::sync::mpsc;
+use tokio::sync::watch::Sender;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::debug;
@@ -21,7 +23,7 @@ use tracing::debug;
 pub(crate) use self::watch::Report;
 use self::watch::Watcher;
 use crate::state::{Target, Update};
-use crate::supervisor::Service;
+use crate::supervisor::{Process, Service};
 
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a name that can't be resolved.
@@ -39,24 +41,33 @@ const REPORTS_LIMIT: usize = 256;
 /// The watchers of all processes.
 pub(crate) struct Fleet {
     connector: Connector,
+    reachability: Reachability,
     reports: mpsc::Sender<Report>,
     /// The addresses in `CONSOLE_NODES`.
     configured: BTreeSet<Arc<str>>,
     /// The watchers of the supervisor's services, by address.
-    supervised: BTreeMap<Arc<str>, JoinHandle<()>>,
+    supervised: BTreeMap<Arc<str>, (JoinHandle<()>, Sender<Process>)>,
     /// The watchers of the peers that nodes have reported, by address.
     discovered: BTreeMap<Arc<str>, JoinHandle<()>>,
 }
 
 impl Fleet {
     /// Starts to watch the entries of `CONSOLE_NODES`. Returns the reports of all watchers.
-    pub(crate) fn new(connector: &Connector, targets: &[Target]) -> (Self, mpsc::Receiver<Report>) {
+    pub(crate) fn new(chassis: &Chassis, targets: &[Target]) -> (Self, mpsc::Receiver<Report>) {
         let (reports, receiver) = mpsc::channel(REPORTS_LIMIT);
+        let connector = &chassis.connector;
+        let reachability = chassis.telemetry.reachability();
         for target in targets {
-            tokio::spawn(watch_target(connector.clone(), target.clone(), reports.clone()));
+            tokio::spawn(watch_target(
+                connector.clone(),
+                reachability.clone(),
+                target.clone(),
+                reports.clone(),
+            ));
         }
         let fleet = Self {
             connector: connector.clone(),
+            reachability,
             reports,
             configured: targets.iter().map(|target| target.address.clone()).collect(),
             supervised: BTreeMap::new(),
@@ -71,7 +82,7 @@ impl Fleet {
         let address_of = |service: &Service| Arc::<str>::from(service.address.to_string());
         let addresses: BTreeSet<_> = services.iter().map(address_of).collect();
         let gone = self.supervised.extract_if(.., |address, _| !addresses.contains(address));
-        for (address, watcher) in gone {
+        for (address, (watcher, _)) in gone {
             watcher.abort();
             let reports = self.reports.clone();
             let report = Report { address, update: Update::Removed };
@@ -79,13 +90,19 @@ impl Fleet {
         }
         for service in services {
             let address = address_of(service);
-            if self.configured.contains(&address) || self.supervised.contains_key(&address) {
+            if let Some((_, process)) = self.supervised.get(&address) {
+                process.send_replace(service.process);
+                continue;
+            }
+            if self.configured.contains(&address) {
                 continue;
             }
             self.discovered.remove(&address).inspect(JoinHandle::abort);
             let target = Target { service: service.name.as_str().into(), address };
-            let watcher = self.watcher(&target, services.len()).of_own_user();
-            self.supervised.insert(target.address, spawn(watcher.run()));
+            let process = Sender::new(service.process);
+            let watcher = self.watcher(&target, services.len()).supervised(process.subscribe());
+            let watcher = spawn(watcher.run(self.reachability.clone()));
+            self.supervised.insert(target.address, (watcher, process));
         }
     }
 
@@ -119,7 +136,12 @@ fn spawn(watcher: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
 }
 
 /// Runs one watcher for each address of a target.
-async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sender<Report>) {
+async fn watch_target(
+    connector: Connector,
+    reachability: Reachability,
+    target: Target,
+    reports: mpsc::Sender<Report>,
+) {
     let mut watchers = BTreeMap::<Arc<str>, JoinHandle<()>>::new();
     let host = target.address.rsplit_once(':').map_or("", |(host, _)| host);
     let is_name = target.address.parse::<SocketAddr>().is_err();
@@ -146,7 +168,8 @@ async fn watch_target(connector: Connector, target: Target, reports: mpsc::Sende
                 if is_name {
                     connector.expect_host_name(&address, host);
                 }
-                spawn(Watcher::new(&connector, &target.service, address, &reports).run())
+                let watcher = Watcher::new(&connector, &target.service, address, &reports);
+                spawn(watcher.run(reachability.clone()))
             });
         }
         if !is_name {

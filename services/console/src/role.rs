@@ -159,7 +159,7 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     }
     services =
         services.with_second_listener("OTLP", settings.otlp_address()?, None, console.receiver());
-    let (fleet, reports) = Fleet::new(&chassis.connector, &settings.targets());
+    let (fleet, reports) = Fleet::new(&chassis, &settings.targets());
     chassis.serve(services, publish_frames(console, fleet, reports, received)).await
 }
 

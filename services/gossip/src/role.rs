@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::peers::{Identity, Peer, Peers, id_from_name, parse_nodes};
+use chassis::peers::{Hooks, Identity, Peer, Peers, id_from_name, parse_nodes};
 use chassis::process::compat::{Prompt, Words, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use gossip_protocol::{Config, Gossip, MemberId, State, Variant, Variation, View};
@@ -193,7 +193,7 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         Identity { system: "gossip", version: VERSION, cluster, me, seeds: Some(named_nodes) };
     let me = MemberId { node, address, started_ms: start.as_millis() as u64, rejoins: 0 };
     let (inbox, receiver) = Inbox::new();
-    let peers = Peers::new(&chassis, identity, inbox.clone());
+    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), LinkHooks);
     let protocol = Gossip::new(config, me.clone(), seeds, chassis::seed());
     let is_ready = !protocol.is_catching_up();
     let service =
@@ -232,4 +232,13 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     chassis
         .serve_protocol(&node.0.to_string(), services, inbox, node_by_name, on_view, driver)
         .await
+}
+
+/// A member leaves by stopping, and the others announce themselves to it for another hour.
+struct LinkHooks;
+
+impl Hooks for LinkHooks {
+    fn calls_former_members(&self) -> bool {
+        true
+    }
 }

@@ -11,7 +11,8 @@ use chassis::client::{AnyNode, CallError};
 use gossip::client::{Client, MemberState};
 use testing::cluster::Cluster;
 use testing::commands::Shell;
-use testing::process::{Process, command, free_address, isolated};
+use testing::http::until_reported;
+use testing::process::{Process, Signal, command, free_address, isolated};
 use testing::wait::{DEADLINE, until, until_ok};
 
 /// Starts the nodes 1 to `count`, which know the first one. Waits until all know each other.
@@ -20,6 +21,7 @@ async fn start(count: usize) -> Cluster<usize> {
         let mut node = command(env!("CARGO_BIN_EXE_gossip-node"));
         node.env("GOSSIP_ID", id.to_string()).env("GOSSIP_ADDRESS", group.address(id));
         node.env("GOSSIP_PEERS", group.member_list("", [1]));
+        node.env("ENSEMBLE_INSTANCE", format!("gossip-{id}"));
         node
     });
     group.run_all(1..=count);
@@ -43,6 +45,19 @@ async fn wait_for_members(addresses: &[String], state: MemberState, count: usize
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn crashed_member_is_reported_as_unreachable_but_a_stopped_one_is_not() {
+    let mut group = start(3).await;
+    for peer in ["gossip-2", "gossip-3"] {
+        until_reported(group.address(1), peer, Some("1")).await;
+    }
+    group[2].signal(Signal::TERM);
+    group.kill(3);
+    wait_for_members(&group.addresses([1]), MemberState::Down, 2).await;
+    until_reported(group.address(1), "gossip-2", None).await;
+    until_reported(group.address(1), "gossip-3", Some("0")).await;
 }
 
 #[tokio::test]

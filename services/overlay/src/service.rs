@@ -9,18 +9,17 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use chassis::peers::{Hooks, Peer, Peers};
 use chassis::status::{exhausted, invalid, status_with_reason};
-use chassis::telemetry::{Span, names};
 use chassis::{
     EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, log_limited,
     time_left,
 };
 use overlay_protocol::{
-    Event, MAX_TIMEOUT, Message, Missing, Notification, Operation, Overlay, Part, Report, Request,
-    Task, Team, Teams, Topology, View,
+    Event, MAX_TIMEOUT, Message, Notification, Operation, Overlay, Part, Report, Request, Task,
+    Team, Teams, Topology, View,
 };
 use proto::compat;
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
@@ -136,6 +135,7 @@ impl Service {
         }
         task.timeout = task.timeout.min(MAX_TIMEOUT);
         let bytes = task.part.bytes.len();
+        let arrived = SystemTime::now();
         let pending =
             self.calls.pending.call(|request_id| Request::Forward(request_id, task, hops));
         let outcome = pending.await.unwrap_or_else(|| Err(stopping()));
@@ -148,11 +148,17 @@ impl Service {
                     "answered a client's {bytes}-byte request, which visited {}",
                     visited().collect::<Vec<_>>().join(", ")
                 );
-                self.record_missing(&report.missing);
+                let queued = report.visits.first().map(|visit| visit.queued);
+                self.trace_queue(arrived, queued.unwrap_or_default());
+                self.trace_report(report);
+                self.metrics.count_response(report);
             }
             Err(status) => {
                 let reason = status.message();
                 log_limited!(INFO, "failed requests", "could not answer a request: {reason}");
+                if status.code() == Code::DeadlineExceeded {
+                    self.trace_queue(arrived, arrived.elapsed().unwrap_or_default());
+                }
                 self.delay_rejection(status).await;
             }
         }
@@ -198,16 +204,6 @@ impl Service {
         tokio::select! {
             () = tokio::time::sleep(REJECTION_DELAY) => (),
             () = shutdown.requested() => (),
-        }
-    }
-
-    /// Notes in the current span which processes did not contribute to a response.
-    fn record_missing(&self, missing: &[Missing]) {
-        if !missing.is_empty() {
-            let describe =
-                |missing: &Missing| format!("{} {:?}", self.name(missing.process), missing.reason);
-            let descriptions: Vec<_> = missing.iter().map(describe).collect();
-            Span::current().set_attribute(names::MISSING, descriptions.join(", "));
         }
     }
 
@@ -337,7 +333,7 @@ impl EffectHandler<Overlay> for Service {
         if let Message::Response { outcome, .. } = &message {
             log_limited!(INFO, "responses", "responded to a request from {}", self.name(to));
             if let Ok(report) = outcome {
-                self.record_missing(&report.missing);
+                self.trace_report(report);
             }
         }
         if !self.peers.send(to, &message, &spans) {

@@ -33,7 +33,7 @@ fn main() -> ExitCode {
 async fn load(up: &Up, time: Duration) -> anyhow::Result<Tally> {
     let address = up.address("PIPELINE_WORKER_1_PORT");
     let request = move |_, _| async move {
-        let worker = Server { address: address.to_string(), accepts_context: true };
+        let worker = Server::new(address.to_string(), true);
         master::assign(&worker, &12.into(), Duration::from_secs(10)).await
     };
     closed_loop(16, time, request).await

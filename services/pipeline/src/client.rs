@@ -1,11 +1,14 @@
 //! Part 4, remote procedure calls: the registry's typed client. Every request is idempotent, so the
 //! client retries until the registry responds or the deadline passes.
 
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
 
 use chassis::client::channel::Channel;
 use chassis::client::{AnyNode, CallError, request};
-use chassis::{Flow, NetworkFaults};
+use chassis::clock::Stopwatch;
+use chassis::telemetry::{PeerStatus, Reachability, Span, SpanKind, names, read_instance};
+use chassis::{Chassis, Flow, NetworkFaults};
 use proto::ensemble::membership::v1 as membership;
 use proto::ensemble::membership::v1::membership_service_client::MembershipServiceClient;
 use proto::ensemble::pipeline::v1 as pipeline;
@@ -20,6 +23,16 @@ use crate::{Member, Square};
 pub struct Client {
     registry: AnyNode,
     network: NetworkFaults,
+    reachability: Reachability,
+    peer: Arc<Mutex<Peer>>,
+}
+
+/// The registry in spans and metrics.
+#[derive(Debug, Default)]
+struct Peer {
+    /// Its instance id, or its address until it has sent one.
+    name: String,
+    status: PeerStatus,
 }
 
 /// The registration of a process.
@@ -34,12 +47,41 @@ pub struct Registration {
 impl Client {
     /// Creates a client of the registry at these addresses.
     pub fn new(registry: AnyNode) -> Self {
-        Self { registry, network: NetworkFaults::default() }
+        Self {
+            registry,
+            network: NetworkFaults::default(),
+            reachability: Reachability::default(),
+            peer: Arc::default(),
+        }
     }
 
-    /// Applies the injected faults of a process to the messages of this client.
-    pub(crate) fn with_faults(self, network: NetworkFaults) -> Self {
-        Self { network, ..self }
+    /// Applies a process's injected faults to this client, and reports in that process's metrics
+    /// whether the registry is reachable.
+    pub(crate) fn within(mut self, chassis: &Chassis) -> Self {
+        self.network = chassis.faults.network();
+        self.reachability = chassis.telemetry.reachability();
+        self.name_peer(self.registry.addresses()[0].clone());
+        self
+    }
+
+    fn peer(&self) -> MutexGuard<'_, Peer> {
+        self.peer.lock().expect("no holder panics")
+    }
+
+    fn name_peer(&self, name: String) {
+        *self.peer() = Peer { status: self.reachability.peer(&name), name };
+    }
+
+    /// Adds a failed span to the current trace, for an untraced call to [`Self::members`].
+    pub(crate) fn trace_failed_poll(&self, started: SystemTime, error: &CallError) {
+        const METHOD: &str = "ensemble.membership.v1.MembershipService/List";
+        let name = self.peer().name.clone();
+        let span = Span::current().child_since(METHOD, SpanKind::Client, started);
+        span.set_attribute(names::RPC_SYSTEM_NAME, "grpc");
+        span.set_attribute(names::RPC_METHOD, METHOD);
+        span.set_server(&self.registry.addresses()[0]);
+        span.fail_as("UNAVAILABLE", format!("cannot reach {name}: {error}"));
+        span.set_attribute(names::PEER_INSTANCE, name);
     }
 
     /// Sends a request until the registry responds or the deadline passes.
@@ -50,12 +92,19 @@ impl Client {
         let send = &send;
         let network = &self.network;
         let response = self.registry.call(|channel, timeout| async move {
+            let sent = Stopwatch::start();
             network.transmit(Flow::Outgoing).await;
             let response = send(channel, timeout).await;
             network.transmit(Flow::Incoming).await;
-            response
+            let response = response?;
+            // Only the responses to heartbeats have this header.
+            if let Some(instance) = read_instance(response.metadata()) {
+                self.name_peer(instance);
+                self.peer().status.record_round_trip(sent.elapsed());
+            }
+            Ok(response)
         });
-        match response.await {
+        let response = match response.await {
             // The registry may notice the deadline first, which doesn't count as a rejection.
             Err(CallError::Rejected(status))
                 if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded) =>
@@ -63,7 +112,9 @@ impl Client {
                 Err(CallError::Unreachable(status.message().to_owned()))
             }
             response => response,
-        }
+        };
+        self.peer().status.set_reachable(!matches!(response, Err(CallError::Unreachable(_))));
+        response
     }
 
     /// Adds a process that has started.

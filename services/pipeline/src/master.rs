@@ -1,12 +1,12 @@
 //! Part 3, the master: it takes a number from the source, assigns it to a worker, and reports the
 //! result. It handles one number at a time, so a crash loses at most one.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
 use chassis::client::CallError;
 use chassis::clock::timeout;
-use chassis::telemetry::{SentRequest, Span, start_trace};
+use chassis::telemetry::{Requests, ServedRequest, Span, start_trace};
 use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, Traffic, advice, log_limited};
 use num_bigint::BigInt;
 use serde::{Deserialize, Serialize};
@@ -18,13 +18,17 @@ use tracing::{Instrument as _, info_span, warn};
 
 use crate::client::Client;
 use crate::source::{read_number, receive};
-use crate::traces::{ASSIGN, PROTOCOL};
+use crate::traces::{ASSIGN, RECEIVE};
 use crate::{IO_TIMEOUT, Member, Server, Square, State};
 
 /// How long a worker may take before the next one gets the number.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before a retry, after all workers have failed to respond.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The name of a master's work on one number, in spans and metrics.
+const SQUARE: &str = "square";
+/// The maximum number of skipped members that a trace shows.
+const SKIPPED_LIMIT: usize = 4;
 
 /// Assigns a number to a worker, and returns the square.
 ///
@@ -40,23 +44,24 @@ pub async fn assign(
     deadline: Duration,
 ) -> anyhow::Result<BigInt> {
     const PRIME: u64 = (1 << 61) - 1;
-    let request = SentRequest::to(&worker.address, PROTOCOL, ASSIGN);
+    let request = worker.start_request(ASSIGN);
     let exchange = async {
         let mut stream = TcpStream::connect(&worker.address).await?;
         let task = format!("{number}{}\n", request.line_suffix(worker.accepts_context));
         stream.write_all(task.as_bytes()).await?;
         // The limit leaves room for an error message.
-        read_number(stream, 2 * task.len() + 1024).await
+        let square = read_number(stream, 2 * task.len() + 1024).await?;
+        let is_square = (number % PRIME).pow(2) % PRIME == &square % PRIME;
+        ensure!(
+            is_square,
+            "the response {:.40} is not the number's square; check that this is a worker's \
+             address",
+            square.to_string()
+        );
+        Ok(square)
     };
     let response = timeout(deadline, exchange).await.context("the worker did not respond in time");
-    let square = request.end(response.flatten())?;
-    let is_square = (number % PRIME).pow(2) % PRIME == &square % PRIME;
-    ensure!(
-        is_square,
-        "the response {:.40} is not the number's square; check that this is a worker's address",
-        square.to_string()
-    );
-    Ok(square)
+    request.end(response.flatten())
 }
 
 /// A master, active or not.
@@ -71,6 +76,7 @@ pub(crate) struct Master {
     events: Events,
     network: NetworkFaults,
     traffic: Traffic,
+    requests: Requests,
 }
 
 /// The state that observers see.
@@ -112,6 +118,7 @@ impl Master {
             events: chassis.events.clone(),
             network: chassis.faults.network(),
             traffic: chassis.traffic.clone(),
+            requests: Requests::new(&chassis.telemetry, "ensemble"),
         }
     }
 
@@ -156,8 +163,9 @@ impl Master {
                         .publish(&format!("resumes after result {last_index}, in epoch {epoch}"));
                 }
             }
-            if is_active && let Some((number, span)) = self.receive(epoch).await {
-                is_active = self.process(number, epoch, last_index + 1).instrument(span).await;
+            if is_active && let Some((number, span, attempt)) = self.receive(epoch).await {
+                let processing = self.process(number, epoch, last_index + 1, attempt);
+                is_active = processing.instrument(span).await;
                 last_index += 1;
             }
             let role = if is_active { "active" } else { "standby" };
@@ -173,12 +181,27 @@ impl Master {
 
     /// Takes a number from the first source that sends one. The registry must first confirm the
     /// epoch, because a master that was replaced would lose the number. Also returns the root span
-    /// of the number's trace.
-    async fn receive(&mut self, epoch: u64) -> Option<(BigInt, tracing::Span)> {
-        self.members = self.registry.members().await.ok()?;
+    /// of the number's trace, and its measurement.
+    async fn receive(&mut self, epoch: u64) -> Option<(BigInt, tracing::Span, ServedRequest)> {
+        let started = SystemTime::now();
+        let mut poll = self.requests.start(SQUARE);
+        if let Err(error) = self.update_members().await {
+            let span = start_trace(info_span!(SQUARE));
+            span.in_scope(|| self.registry.trace_failed_poll(started, &error));
+            fail(poll, &span, "the registry did not respond");
+            return None;
+        }
+        // Only a failed poll counts, because there may be nothing to do.
+        poll.discard();
         self.members.iter().find(|member| member.id == self.id && member.epoch == epoch)?;
+        if self.have_all_failed("source") {
+            let span = start_trace(info_span!(SQUARE));
+            span.in_scope(|| self.trace_skipped("source", RECEIVE));
+            fail(self.requests.start(SQUARE), &span, "every source has failed");
+        }
         for source in self.find("source") {
-            let span = start_trace(info_span!("square"));
+            let attempt = self.requests.start(SQUARE);
+            let span = start_trace(info_span!(SQUARE));
             let server = Server::from(&source);
             let receiving = self.exchange(receive(&server, None, IO_TIMEOUT));
             match receiving.instrument(span.clone()).await {
@@ -186,10 +209,10 @@ impl Master {
                     self.traffic.to(&source.id).count();
                     self.view.send_modify(|view| view.received += 1);
                     self.set_missing(None);
-                    return Some((number, span));
+                    return Some((number, span, attempt));
                 }
                 Err(error) => {
-                    Span::of(&span).fail("the source sent no number".to_owned());
+                    fail(attempt, &span, "the source sent no number");
                     warn!(source.id, %error, "cannot get a number from the source");
                 }
             }
@@ -200,8 +223,14 @@ impl Master {
 
     /// Gets the square of a number from a worker and reports it. Returns false if the registry
     /// rejects it, because another master is active.
-    async fn process(&mut self, number: BigInt, epoch: u64, index: u64) -> bool {
-        let (worker, square) = self.square(&number).await;
+    async fn process(
+        &mut self,
+        number: BigInt,
+        epoch: u64,
+        index: u64,
+        mut attempt: ServedRequest,
+    ) -> bool {
+        let (worker, square) = self.square(&number, &mut attempt).await;
         let number = number.to_string();
         let square = square.to_string();
         let master = self.id.clone();
@@ -211,17 +240,21 @@ impl Master {
             match self.registry.report(&result).await {
                 Ok(()) => break,
                 Err(CallError::Unreachable(reason)) => {
-                    warn!(reason, "cannot report the result; retrying")
+                    warn!(reason, "cannot report the result; retrying");
+                    self.retry(&mut attempt);
                 }
                 Err(CallError::Rejected(status)) => {
                     let reason = status.message();
-                    Span::current().fail("the registry rejected the result".to_owned());
+                    Span::current()
+                        .fail_as("FAILED_PRECONDITION", "the registry rejected the result");
+                    attempt.fail("FENCED", reason);
                     self.events.publish(&format!("{}² is rejected: {reason}", result.number));
                     self.view.send_modify(|view| view.rejected += 1);
                     return false;
                 }
             }
         }
+        attempt.succeed();
         log_limited!(INFO, "results", "{result}");
         self.view.send_modify(|view| {
             view.reported += 1;
@@ -232,7 +265,10 @@ impl Master {
 
     /// Assigns a number to one worker after another until one responds. A worker that times out
     /// still gets later numbers, because only the registry decides which processes have failed.
-    async fn square(&mut self, number: &BigInt) -> (String, BigInt) {
+    async fn square(&mut self, number: &BigInt, attempt: &mut ServedRequest) -> (String, BigInt) {
+        if self.have_all_failed("worker") {
+            self.trace_skipped("worker", ASSIGN);
+        }
         let mut first_failed = None;
         loop {
             for worker in self.find("worker") {
@@ -257,11 +293,49 @@ impl Master {
                 }
             }
             self.set_missing(Some("worker"));
+            // It is not an error if no worker has started yet.
+            if self.with_role("worker").next().is_some() {
+                self.retry(attempt);
+            }
             sleep(RETRY_DELAY).await;
             // While the registry does not respond, the last list is good enough.
-            if let Ok(members) = Span::unsampled().scope(self.registry.members()).await {
-                self.members = members;
-            }
+            let _ = Span::unsampled().scope(self.update_members()).await;
+        }
+    }
+
+    /// Counts an attempt as failed and starts the next, so that a stuck master reports errors.
+    fn retry(&self, attempt: &mut ServedRequest) {
+        let failed = std::mem::replace(attempt, self.requests.start(SQUARE));
+        failed.fail("UNAVAILABLE", "no process responded");
+    }
+
+    /// Polls the registry. It forgets failed members, so the master keeps those that have no
+    /// replacement, and can still say what it is waiting for.
+    async fn update_members(&mut self) -> Result<(), CallError> {
+        let members = self.registry.members().await?;
+        self.members.retain(|old| {
+            let is_needed = matches!(&*old.role, "source" | "worker");
+            is_needed
+                && old.state == State::Failed
+                && members.iter().all(|new| new.role != old.role)
+        });
+        self.members.extend(members);
+        Ok(())
+    }
+
+    fn with_role(&self, role: &str) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(move |member| member.role == role)
+    }
+
+    fn have_all_failed(&self, role: &str) -> bool {
+        self.with_role(role).map(|member| member.state).min() == Some(State::Failed)
+    }
+
+    /// Adds a failed span to the current trace for each member of a role.
+    fn trace_skipped(&self, role: &str, method: &'static str) {
+        for member in self.with_role(role).take(SKIPPED_LIMIT) {
+            let reason = format!("skipped {}, whose heartbeats have stopped", member.instance());
+            Server::from(member).start_request(method).fail("UNAVAILABLE", &reason);
         }
     }
 
@@ -279,10 +353,16 @@ impl Master {
 
     /// The members of a role that have not failed. The list is rotated for round-robin selection.
     fn find(&self, role: &str) -> Vec<Member> {
-        let matches = |member: &&Member| member.role == role && member.state != State::Failed;
-        let mut found = self.members.iter().filter(matches).cloned().collect::<Vec<_>>();
+        let found = self.with_role(role).filter(|member| member.state != State::Failed);
+        let mut found = found.cloned().collect::<Vec<_>>();
         let rotation = self.rotation % found.len().max(1);
         found.rotate_left(rotation);
         found
     }
+}
+
+/// Records that the master could not get a number.
+fn fail(attempt: ServedRequest, root: &tracing::Span, reason: &str) {
+    Span::of(root).fail_as("UNAVAILABLE", reason);
+    attempt.fail("UNAVAILABLE", reason);
 }

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::traces::INSTANCE;
+
 const MEMBERS_LIMIT: usize = 1000;
 /// Legacy nodes send a heartbeat every 3 s, and count as failed after 10 s.
 const LEGACY_TTL_MS: u32 = 10_000;
@@ -37,6 +39,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns its name in spans and metrics, which is its id unless it is one of our processes.
+    pub(crate) fn instance(&self) -> &str {
+        self.labels.get(INSTANCE).unwrap_or(&self.id)
+    }
+
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_millis(self.ttl_ms.into())
     }

@@ -4,6 +4,7 @@
 //! restarts loses nothing and never reuses an epoch. If the file is lost, epochs start over at 1
 //! and the masters must be restarted too.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -13,6 +14,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 use chassis::clock::{Stopwatch, timeout};
 use chassis::disk::{Directory, FileLock, write_durably};
+use chassis::telemetry::{PeerStatus, Reachability, ServedRequest};
 use chassis::{Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -49,6 +51,7 @@ struct Storage {
 /// The registry. Clones share everything.
 #[derive(Clone, Debug)]
 pub(crate) struct Registry {
+    pub(crate) instance: Arc<str>,
     file: Arc<Path>,
     /// Keeps a second registry out of the directory.
     _lock: Arc<FileLock>,
@@ -79,6 +82,7 @@ impl Registry {
     /// Opens the registry in this directory, with the state of an earlier process if there is one.
     pub(crate) fn open(
         directory: &str,
+        instance: &str,
         events: Events,
         shutdown: Shutdown,
         network: NetworkFaults,
@@ -107,6 +111,7 @@ impl Registry {
         let storage = Arc::new(Mutex::new(Storage { state, json: text }));
         let changes = watch::Sender::default();
         Ok(Self {
+            instance: instance.into(),
             file: file.into(),
             _lock: lock.into(),
             storage,
@@ -186,13 +191,15 @@ impl Registry {
     }
 
     /// Detects failures periodically until shutdown.
-    pub(crate) async fn run_failure_detector(self) {
+    pub(crate) async fn run_failure_detector(self, reachability: Reachability) {
+        let mut peers = BTreeMap::new();
         let mut shutdown = self.shutdown.clone();
         let mut interval = tokio::time::interval(DETECTION_INTERVAL);
         while !shutdown.is_requested() {
             if let Err(error) = self.update(|_, _| ()).await {
                 error!(reason = format!("{error:#}"), "cannot update the registry");
             }
+            self.report_members(&reachability, &mut peers);
             tokio::select! {
                 _ = interval.tick() => (),
                 () = shutdown.requested() => (),
@@ -202,8 +209,37 @@ impl Registry {
         self.changes.send_replace(());
     }
 
+    /// Reports each member as reachable unless it has failed. `peers` holds the previous report.
+    fn report_members(
+        &self,
+        reachability: &Reachability,
+        peers: &mut BTreeMap<String, (PeerStatus, State)>,
+    ) {
+        let mut removed = std::mem::take(peers);
+        self.read(|state| {
+            for member in state.members.all() {
+                let name = member.instance();
+                let (status, best) = peers.entry(name.to_owned()).or_insert_with(|| {
+                    let known = removed.remove(name).map(|(status, _)| status);
+                    (known.unwrap_or_else(|| reachability.peer(name)), State::Failed)
+                });
+                // An instance that has restarted under a new id is listed twice for a while.
+                *best = member.state.min(*best);
+                status.set_reachable(*best != State::Failed);
+            }
+        });
+        // A member that was removed without having failed has deregistered.
+        let expired = removed.into_values().filter(|(_, state)| *state == State::Failed);
+        expired.for_each(|(status, _)| status.lose());
+    }
+
     /// Serves a legacy node, which connects for each heartbeat.
-    pub(crate) async fn serve_legacy_heartbeat(self, mut stream: TcpStream, from: SocketAddr) {
+    pub(crate) async fn serve_legacy_heartbeat(
+        self,
+        mut stream: TcpStream,
+        from: SocketAddr,
+        request: ServedRequest,
+    ) {
         self.network.transmit(Flow::Incoming).await;
         let mut word = [0; HEARTBEAT.len()];
         let read = timeout(IO_TIMEOUT, stream.read_exact(&mut word)).await;
@@ -211,14 +247,20 @@ impl Registry {
             let response = b"this port only accepts heartbeats; send the word Heartbeat\n";
             // The client may have gone.
             let _ = timeout(IO_TIMEOUT, stream.write_all(response)).await;
-            return;
+            return request.fail("INVALID_ARGUMENT", "the request is not a heartbeat");
         }
         let recorded =
             self.update(move |state, now| state.members.record_legacy_heartbeat(from.ip(), now));
         match recorded.await {
-            Ok(true) => (),
-            Ok(false) => warn!(%from, "ignored a heartbeat because there are too many members"),
-            Err(error) => warn!(%from, reason = format!("{error:#}"), "cannot record a heartbeat"),
+            Ok(true) => request.succeed(),
+            Ok(false) => {
+                warn!(%from, "ignored a heartbeat because there are too many members");
+                request.fail("RESOURCE_EXHAUSTED", "the registry has too many members");
+            }
+            Err(error) => {
+                warn!(%from, reason = format!("{error:#}"), "cannot record a heartbeat");
+                request.fail("UNAVAILABLE", error);
+            }
         }
     }
 
@@ -259,7 +301,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().to_str().expect("UTF-8");
         let try_open = || {
-            Registry::open(path, Events::default(), Shutdown::default(), NetworkFaults::default())
+            Registry::open(
+                path,
+                "a",
+                Events::default(),
+                Shutdown::default(),
+                NetworkFaults::default(),
+            )
         };
         let open = || try_open().expect("opened");
         let id = "a".to_owned();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
+use chassis::telemetry::Requests;
 use chassis::{Chassis, Role, Settings as _, Tls};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -16,7 +17,7 @@ use crate::heartbeats::send_during;
 use crate::master::Master;
 use crate::registry::Registry;
 use crate::source::Source;
-use crate::traces::CONTEXT_LABEL;
+use crate::traces::{CONTEXT_LABEL, INSTANCE, PROTOCOL};
 use crate::worker::Worker;
 use crate::{IO_TIMEOUT, Member, tls};
 
@@ -174,10 +175,11 @@ fn member(
     let ttl_ms = ttl_ms.unwrap_or(3000);
     let client = |address| {
         let registry = AnyNode::new(chassis.connector.clone(), &[address], IO_TIMEOUT)?;
-        anyhow::Ok(Client::new(registry).with_faults(chassis.faults.network()))
+        anyhow::Ok(Client::new(registry).within(chassis))
     };
     let id = id.unwrap_or_else(|| format!("{role}@{}", chassis.address));
-    let member = Member { id, role: role.to_owned(), ttl_ms, ..Member::default() };
+    let labels = [(INSTANCE.to_owned(), chassis.telemetry.instance().to_owned())].into();
+    let member = Member { id, role: role.to_owned(), labels, ttl_ms, ..Member::default() };
     Ok((member, registry.map(client).transpose()?))
 }
 
@@ -283,15 +285,19 @@ async fn registry(mut chassis: Chassis) -> anyhow::Result<()> {
     let RegistrySettings { directory, address, .. } = chassis.environment.read()?;
     let events = chassis.events.clone();
     let shutdown = chassis.shutdown.clone();
-    let registry = Registry::open(&directory, events, shutdown, chassis.faults.network())?;
+    let instance = chassis.telemetry.instance();
+    let registry =
+        Registry::open(&directory, instance, events, shutdown, chassis.faults.network())?;
     let address = tcp_address(&address)?;
     let server = registry.clone();
+    let requests = Requests::new(&chassis.telemetry, PROTOCOL);
     let tcp = listen_for_exchanges(&mut chassis, "heartbeats", address, move |stream, from| {
-        server.clone().serve_legacy_heartbeat(stream, from)
+        server.clone().serve_legacy_heartbeat(stream, from, requests.start("Heartbeat"))
     });
     let tcp = tcp.await?;
     let services = registry.services();
     let observed = registry.clone();
-    let work = async { tokio::join!(tcp, registry.run_failure_detector()).0 };
+    let detector = registry.run_failure_detector(chassis.telemetry.reachability());
+    let work = async { tokio::join!(tcp, detector).0 };
     chassis.serve_view_beside("registry", services, move || observed.view(), work).await
 }

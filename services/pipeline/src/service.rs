@@ -48,6 +48,13 @@ impl Registry {
         result.map_err(|error| Status::unavailable(format!("{error:#}")))
     }
 
+    /// Creates a response that tells a member the registry's instance id.
+    fn heartbeat_response<A>(&self, message: A) -> Response<A> {
+        let mut response = Response::new(message);
+        chassis::telemetry::write_instance(response.metadata_mut(), &self.instance);
+        response
+    }
+
     fn members(&self) -> Vec<Member> {
         self.read(|RegistryState { members, failover, .. }| {
             let members = members.all().cloned().map(|mut member| {
@@ -90,7 +97,7 @@ impl MembershipService for Registry {
             )),
         })?;
         let epoch = self.read(|state| state.failover.epoch_of(&id, registration));
-        Ok(Response::new(RegisterResponse { registration, epoch }))
+        Ok(self.heartbeat_response(RegisterResponse { registration, epoch }))
     }
 
     async fn renew(
@@ -104,7 +111,7 @@ impl MembershipService for Registry {
             return Err(Status::not_found(reason));
         }
         let epoch = self.read(|state| state.failover.epoch_of(&id, registration));
-        Ok(Response::new(RenewResponse { epoch }))
+        Ok(self.heartbeat_response(RenewResponse { epoch }))
     }
 
     async fn deregister(

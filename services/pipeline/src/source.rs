@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use chassis::clock::timeout;
-use chassis::telemetry::{RequestRate, Requests, SentRequest, Span, split_context};
+use chassis::telemetry::{RequestRate, Requests, Span, split_context};
 use chassis::{Chassis, Flow, NetworkFaults, log_limited};
 use num_bigint::BigInt;
 use rustls::{ClientConfig, ServerConfig};
@@ -65,18 +65,18 @@ impl Source {
             stream.write_all(number.to_string().as_bytes()).await?;
             stream.shutdown().await
         };
-        let is_sent = matches!(timeout(IO_TIMEOUT, sending).await, Ok(Ok(())));
-        if is_sent {
+        let sent = timeout(IO_TIMEOUT, sending).await;
+        if matches!(sent, Ok(Ok(()))) {
             self.view.send_modify(|view| view.sent += 1);
             log_limited!(INFO, "sent data", "sent data: {number}");
         }
         // A legacy client sends nothing, so waiting for a context first would delay its number.
         request.stop_clock();
         let request = request.traced(read_context(stream).await, &RequestRate::default());
-        if is_sent {
-            request.succeed();
-        } else {
-            request.fail("UNAVAILABLE", "the number could not be sent");
+        match sent {
+            Ok(Ok(())) => request.succeed(),
+            Ok(Err(_)) => request.fail("CANCELLED", "the client disconnected"),
+            Err(_) => request.fail("DEADLINE_EXCEEDED", "the number could not be sent in time"),
         }
     }
 
@@ -112,7 +112,7 @@ pub async fn receive(
     tls: Option<Arc<ClientConfig>>,
     deadline: Duration,
 ) -> anyhow::Result<BigInt> {
-    let request = SentRequest::to(&source.address, PROTOCOL, RECEIVE);
+    let request = source.start_request(RECEIVE);
     let context = request.line_suffix(source.accepts_context);
     let receiving = async {
         match tls {

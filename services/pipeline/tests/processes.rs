@@ -20,8 +20,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use testing::cluster::Cluster;
 use testing::collector::{Collector, ReceivedSpan, hops};
 use testing::commands::Shell;
-use testing::http::served_requests;
-use testing::process::{Process, command, free_address};
+use testing::http::{served_requests, until_reported};
+use testing::process::{Process, Signal, command, free_address};
 use testing::wait::{DEADLINE, until, until_logged};
 
 const REGISTRY: &str = env!("CARGO_BIN_EXE_pipeline-registry");
@@ -42,6 +42,7 @@ fn launch(nodes: &Cluster<&'static str>, id: &'static str) -> Command {
         _ => WORKER,
     });
     node.env("PIPELINE_SIDE_ADDRESS", nodes.named_address(id, SIDE));
+    node.env("ENSEMBLE_INSTANCE", format!("our-{id}"));
     if id == "registry" {
         node.env("PIPELINE_DIRECTORY", nodes.directory());
     } else {
@@ -336,9 +337,38 @@ async fn each_number_is_one_trace_and_heartbeats_are_none() {
     collector.until(&root.trace, is_complete).await;
     let roots: Vec<_> = collector.spans().into_iter().filter(is_root).collect();
     assert!(roots.iter().all(|root| root.name == "square"), "{roots:#?}");
-    for (method, id) in &expected[..2] {
+    for (method, id) in [expected[0], expected[1], ("square", "master")] {
         assert!(served_requests(nodes.named_address(id, SIDE), method, "OK") > 0, "{id}");
     }
+}
+
+#[tokio::test]
+async fn faulty_peer_is_named_until_it_recovers_or_stops_cleanly() {
+    let collector = Collector::start();
+    let mut nodes = Cluster::new(launch);
+    nodes.run_all(["registry", "worker"]);
+    nodes.run_with("source", &[("PIPELINE_TTL_MS", "1000")]);
+    nodes.run_with("master", &[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url())]);
+    let side = |id| nodes.named_address(id, SIDE);
+    let reported = |id, peer, value| until_reported(side(id), peer, value);
+    let until_failed = async |reason: &str| {
+        let errors = || collector.spans().into_iter().filter_map(|span| span.error);
+        until(&nodes["master"], async || errors().find(|error| error.contains(reason))).await;
+    };
+    reported("master", "our-registry", Some("1")).await;
+    reported("registry", "our-source", Some("1")).await;
+    nodes["source"].signal(Signal::STOP);
+    reported("registry", "our-source", Some("0")).await;
+    until_failed("skipped our-source").await;
+    assert!(served_requests(side("master"), "square", "UNAVAILABLE") > 0);
+    nodes["source"].signal(Signal::CONT);
+    reported("registry", "our-source", Some("1")).await;
+    nodes["source"].signal(Signal::TERM);
+    reported("registry", "our-source", None).await;
+    // A master without a source only polls the registry.
+    nodes["registry"].signal(Signal::KILL);
+    reported("master", "our-registry", Some("0")).await;
+    until_failed(side("registry")).await;
 }
 
 #[tokio::test]

@@ -1,8 +1,10 @@
 //! A client for the primes server. It has one request in flight at a time.
 
-use std::time::Duration;
+use std::io::{self, ErrorKind};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::client::channel::record_failed_connect;
 use chassis::clock::timeout;
 use chassis::telemetry::SentRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -33,10 +35,14 @@ impl Client {
     ///
     /// The server accepts no connection before the deadline.
     pub async fn connect(address: &str, deadline: Duration) -> anyhow::Result<Self> {
+        let started = SystemTime::now();
         let connecting = timeout(deadline, TcpStream::connect(address)).await;
-        let stream =
-            connecting.with_context(|| format!("timed out while connecting to {address}"))?;
-        let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
+        let stream = connecting.with_context(|| format!("timed out while connecting to {address}"));
+        let stream = stream
+            .and_then(|stream| stream.with_context(|| format!("cannot connect to {address}")));
+        let stream = stream.inspect_err(|error| {
+            record_failed_connect(address, started, format!("{error:#}"));
+        })?;
         Ok(Self { stream, address: address.to_owned(), accepts_context: false, deadline })
     }
 
@@ -62,7 +68,8 @@ impl Client {
             }
             Ok(response) => request.end(response),
             Err(_) => {
-                request.fail("DEADLINE_EXCEEDED", "no response arrived in time");
+                let reason = format!("{} did not respond in time", self.address);
+                request.fail("DEADLINE_EXCEEDED", &reason);
                 bail!("the server did not respond within {deadline:?}")
             }
         }
@@ -73,7 +80,8 @@ impl Client {
         let mut received = Vec::new();
         loop {
             let length = self.stream.read_buf(&mut received).await?;
-            ensure!(length > 0, "the server has closed the connection");
+            let reason = "the server has closed the connection";
+            ensure!(length > 0, io::Error::new(ErrorKind::UnexpectedEof, reason));
             let text = String::from_utf8_lossy(&received);
             // The newline of the previous response may arrive late.
             let text = text.trim_start();

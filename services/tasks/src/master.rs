@@ -7,6 +7,7 @@
 //! once.
 
 mod clock;
+mod contacts;
 mod dispatch;
 mod health;
 mod metrics;
@@ -20,8 +21,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::clock::{Stopwatch, timeout};
-use chassis::telemetry::Span;
-use chassis::{Events, advice, log_limited};
+use chassis::telemetry::{PeerStatus, Reachability, Span};
+use chassis::{Chassis, Events, advice, log_limited};
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
@@ -30,6 +31,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use self::clock::Clock;
+use self::contacts::Contact;
 use self::dispatch::{Assignments, Session, Sessions, WorkerView};
 use self::health::Health;
 pub(crate) use self::metrics::Metrics;
@@ -187,8 +189,10 @@ pub(crate) struct Writer {
     jobs: mpsc::Receiver<Job>,
     sessions: Sessions,
     detector: FailureDetector<String>,
-    /// The worker name for each session that has connected to this master and still has a lease.
-    names: BTreeMap<String, String>,
+    contacts: BTreeMap<String, Contact>,
+    reachability: Reachability,
+    /// A worker appears in the metrics while its status is kept here.
+    reported: Vec<PeerStatus>,
     events: Events,
     schedule_traces: ScheduleTraces,
     /// The start of the detector's clock.
@@ -204,12 +208,7 @@ pub(crate) struct Writer {
 
 impl Master {
     /// Creates a master and its writer.
-    pub(crate) fn new(
-        mut database: Database,
-        config: Config,
-        events: Events,
-        schedule_traces: ScheduleTraces,
-    ) -> (Self, Writer) {
+    pub(crate) fn new(mut database: Database, config: Config, chassis: &Chassis) -> (Self, Writer) {
         database.idle_timeout = (config.lease / 5).clamp(CHECK_INTERVAL, 3 * CHECK_INTERVAL);
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
@@ -229,9 +228,11 @@ impl Master {
             jobs,
             sessions: Sessions::default(),
             detector: FailureDetector::default(),
-            names: BTreeMap::new(),
-            events,
-            schedule_traces,
+            contacts: BTreeMap::new(),
+            reachability: chassis.telemetry.reachability(),
+            reported: Vec::new(),
+            events: chassis.events.clone(),
+            schedule_traces: ScheduleTraces::new(chassis.telemetry.clone()),
             started: Stopwatch::start(),
             clock: Clock::new(started, now_ms()),
             next_check: started,
@@ -371,7 +372,10 @@ impl Writer {
         batch.retain(|job| {
             match job {
                 Job::Submit(..) | Job::Change(_) => return true,
-                Job::Attach(session, worker) => self.sessions.attach(session, worker),
+                Job::Attach(session, worker) => {
+                    self.sessions.attach(session, worker);
+                    self.contacts.insert(session.clone(), Contact::new(worker));
+                }
                 Job::Detach(session, connection) => self.sessions.detach(session, *connection),
             }
             false
@@ -501,7 +505,9 @@ impl Writer {
                     let event = format!("requeued task {task} after attempt {attempt}: {reason}");
                     self.events.publish(&event);
                 }
-                Effect::PeriodEnded(period) => period.record(),
+                Effect::PeriodEnded(period) => {
+                    period.record(|session| Some(self.contacts.get(session)?.instance.to_string()));
+                }
                 Effect::Backlog => self.has_backlog = true,
                 Effect::SchedulerRan => self.shared.health.on_scheduler_run(),
                 Effect::Drain(..) | Effect::SessionEnded(_) | Effect::Ready => (),
@@ -546,7 +552,7 @@ impl Writer {
         }
     }
 
-    /// Reads the clock and the sessions. Returns a job for each lease that has expired.
+    /// Reads the clock and the sessions. Returns the jobs for missing workers and expired leases.
     async fn check_leases(&mut self) -> Vec<Job> {
         self.next_check = Instant::now() + CHECK_INTERVAL - TICK / 2;
         let reader = &self.shared.reader;
@@ -562,40 +568,18 @@ impl Writer {
         let silent: BTreeSet<_> = self.detector.silent().cloned().collect();
         self.sessions.mark_silent(&silent);
         reader.set_silent(silent.clone());
-        self.report_expiring(&silent);
+        let mut jobs = self.report_missing(&silent);
+        self.report_reachability();
         self.shared.view.lock().expect("no holder panics").workers = self.sessions.list();
         let expire = self.detector.expired().map(|(session, stored)| {
-            let worker = self.names.get(session).map_or("a worker", String::as_str);
+            let worker = self.contacts.get(session).map_or("a worker", |contact| &contact.worker);
             self.events.publish(&format!("gives up on {worker}: its lease has expired"));
             job((session.clone(), stored.heartbeats), |txn, (session, heartbeats)| {
                 Box::pin(txn.expire(session, *heartbeats))
             })
         });
-        expire.collect()
-    }
-
-    /// Shows observers how much longer a missing worker's tasks will wait for it.
-    fn report_expiring(&mut self, silent: &BTreeSet<String>) {
-        let connected: BTreeMap<_, _> = self.sessions.names().collect();
-        self.names.retain(|session, _| self.detector.expires_at(session).is_some());
-        let mut view = self.shared.view.lock().expect("no holder panics");
-        let before = std::mem::take(&mut view.expiring);
-        for (session, worker) in &self.names {
-            // With a shared database, it may have connected to another master.
-            let has_left = !self.database.is_shared && !connected.contains_key(session);
-            if (has_left || silent.contains(session))
-                && let Some(end) = self.detector.expires_at(session)
-            {
-                let seconds = end.saturating_sub(self.started.elapsed()).as_secs();
-                view.expiring.insert(worker.clone(), seconds);
-                if !before.contains_key(worker) {
-                    self.events.publish(&format!(
-                        "lost contact with {worker}, and waits up to {seconds} s for it"
-                    ));
-                }
-            }
-        }
-        self.names.extend(connected);
+        jobs.extend(expire);
+        jobs
     }
 
     fn set_database_error(&self, failure: Option<Error>) {

@@ -16,7 +16,6 @@ use crate::notifier::Notifier;
 use crate::rest;
 use crate::service::Service;
 use crate::task::{Labels, WORKER_LABEL, check_name};
-use crate::traces::ScheduleTraces;
 use crate::worker::{Config, Limits, Worker};
 
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
@@ -190,11 +189,10 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
         notifies: notifier.is_some(),
         broadcasts: chassis.common.textbook,
     };
-    let schedule_traces = ScheduleTraces::new(chassis.telemetry.clone());
-    let (master, writer) = Master::new(database, config, chassis.events.clone(), schedule_traces);
+    let (master, writer) = Master::new(database, config, &chassis);
     let mut background = JoinSet::new();
     let metrics = Metrics::new(master.clone());
-    metrics.export(&chassis.telemetry.meter());
+    metrics.export(&chassis.telemetry.wide_meter());
     background.spawn(writer.run());
     background.spawn(metrics.monitor());
     if let Some(notifier) = notifier {
@@ -204,8 +202,9 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let access = Arc::new(access);
     let shutdown = chassis.shutdown.clone();
     let network = chassis.faults.network();
-    let service =
-        Service { master: master.clone(), shutdown, network, traffic: chassis.traffic.clone() };
+    let traffic = chassis.traffic.clone();
+    let instance = chassis.telemetry.instance().into();
+    let service = Service { master: master.clone(), shutdown, network, traffic, instance };
     let rest =
         rest::routes(master.clone(), access.clone(), chassis.shutdown.clone(), &chassis.telemetry);
     let explained = master.clone();
@@ -283,6 +282,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     };
     let config = Config {
         name: name.clone(),
+        instance: chassis.telemetry.instance().into(),
         labels: labels.collect::<Result<_, _>>()?,
         slots: settings.slots,
         masters: settings.masters.clone(),

@@ -44,6 +44,8 @@ pub(crate) struct Service {
     pub(crate) shutdown: Shutdown,
     pub(crate) network: NetworkFaults,
     pub(crate) traffic: Traffic,
+    /// The `service.instance.id` of this process.
+    pub(crate) instance: Arc<str>,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;

@@ -8,6 +8,7 @@
 mod attempt;
 mod batch_limit;
 mod legacy_master;
+mod masters;
 mod output;
 mod printer;
 mod session_file;
@@ -22,6 +23,7 @@ use anyhow::{Context as _, bail};
 use chassis::client::Backoff;
 use chassis::client::channel::Progress;
 use chassis::clock::Stopwatch;
+use chassis::telemetry::Requests;
 use chassis::{Chassis, Events, NetworkFaults, Shutdown, Traffic, log_limited};
 use proto::ensemble::tasks::v1 as pb;
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,7 @@ use tracing::{Instrument as _, info, warn};
 pub(crate) use self::attempt::Limits;
 use self::attempt::Runner;
 use self::batch_limit::BatchLimit;
+use self::masters::Masters;
 use self::session_file::SessionFile;
 use self::spool::Spool;
 use crate::access::TokenSource;
@@ -50,7 +53,6 @@ const REPORT_LIMIT: usize = 256;
 const RECONNECT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// For this long after startup, a missing master isn't logged, because it may be starting too.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
-const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// At shutdown, a worker tries for this long to deliver its last reports.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// While enough tasks wait for a slot, reports are not urgent, and are batched for this long.
@@ -62,6 +64,8 @@ const HISTORY_LIMIT: usize = 32;
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) name: String,
+    /// The `service.instance.id` of this process.
+    pub(crate) instance: String,
     pub(crate) labels: Labels,
     pub(crate) slots: u32,
     pub(crate) masters: Vec<String>,
@@ -117,6 +121,7 @@ struct AttemptState {
 /// The state of a worker.
 pub(crate) struct Worker {
     config: Config,
+    masters: Masters,
     runner: Arc<Runner>,
     view: Arc<Mutex<View>>,
     /// Whether it is connected to a master.
@@ -163,8 +168,10 @@ impl Worker {
             shims: ShimPool::default(),
             lease_end: lease_end.subscribe(),
             reporter,
+            requests: Requests::new(&chassis.telemetry, "tasks"),
         });
         let worker = Self {
+            masters: Masters::new(config.masters.clone(), chassis.telemetry.reachability()),
             config,
             runner,
             view: view.clone(),
@@ -215,7 +222,6 @@ impl Worker {
         let mut backoff = RECONNECT_BACKOFF;
         let mut delay = Duration::ZERO;
         let running = Stopwatch::start();
-        let mut next = 0;
         let mut flush_deadline = None;
         loop {
             let is_idle = self.attempts.values().all(|state| state.has_ended);
@@ -225,12 +231,11 @@ impl Worker {
                     break;
                 }
             }
-            let master = self.config.masters[next % self.config.masters.len()].clone();
-            let token = &self.config.token;
-            let network = &self.network;
-            let traffic = &self.traffic;
-            match connect(&connector, &master, token, network, traffic, CONNECT_DEADLINE).await {
-                Ok(MasterConnection::Native(sender, messages, progress)) => {
+            let master = self.masters.address().to_owned();
+            let Self { config: Config { token, instance, .. }, network, traffic, .. } = &self;
+            match connect(&connector, &master, token, instance, network, traffic).await {
+                Ok(MasterConnection::Native { sender, messages, progress, instance }) => {
+                    self.masters.on_connected(instance);
                     info!("connected to the master at {master}");
                     self.update_view(|view| view.master = Some(master.clone()));
                     self.is_ready.send_replace(true);
@@ -249,6 +254,7 @@ impl Worker {
                     }
                 }
                 Ok(MasterConnection::Legacy(commands)) => {
+                    self.masters.on_connected(None);
                     self.is_ready.send_replace(true);
                     self.serve_legacy_master(commands, &mut shutdown).await;
                     self.is_ready.send_replace(false);
@@ -256,7 +262,7 @@ impl Worker {
                 Err(_) if running.elapsed() < QUIET_PERIOD => (),
                 Err(error) => warn!(error = format!("{error:#}"), "cannot connect to a master"),
             }
-            next += 1;
+            self.masters.fail_over();
             delay = backoff.next_delay();
             self.wait_to_reconnect(delay, &mut shutdown).await;
         }
@@ -534,6 +540,9 @@ impl Worker {
             self.ended_sessions.clear();
             self.report_restored_results();
             self.update_view(|view| view.heartbeats += 1);
+            if let Some(sent) = self.lease.sent_at(number) {
+                self.masters.status().record_round_trip(now().saturating_sub(sent));
+            }
             let interval = self.lease.interval();
             if self.lease.renew(now(), number, Duration::from_millis(lease_ms)) {
                 self.lease_end.send_replace(self.lease.end().as_millis() as u64);
@@ -606,7 +615,8 @@ impl Worker {
             let state = self.attempts.get_mut(&attempt_id).expect("a waiting attempt has a state");
             state.started_as = Some(spec.semantics());
             let stop_mode = state.stop_mode.subscribe();
-            let span = traces::process(&parent_span, attempt_id);
+            let master = self.masters.address();
+            let span = traces::process(&parent_span, attempt_id, &self.config.name, master);
             let running = self.runner.clone().run(attempt_id, spec, stop_mode);
             // An untraced attempt has no span, but may have its parent's baggage.
             tokio::spawn(parent_span.scope(running.instrument(span.clone())));

@@ -197,9 +197,15 @@ impl Client {
             endpoint.start(connection);
             let outcome = drive(&mut endpoint, address, on_progress, open_destination);
             let outcome = outcome.with_context(|| subject.to_owned())?;
-            match outcome {
+            match &outcome {
                 Outcome::Done => request.succeed(),
-                Outcome::Failed(_) => request.fail("ABORTED", "the transfer failed"),
+                Outcome::Failed(reason) if reason.starts_with("no response") => {
+                    request
+                        .fail("DEADLINE_EXCEEDED", &format!("{address} did not respond in time"));
+                }
+                Outcome::Failed(_) => {
+                    request.fail("ABORTED", &format!("the transfer with {address} failed"))
+                }
             }
             let mut connection =
                 endpoint.connections.remove(&0).expect("a client removes no transfer");

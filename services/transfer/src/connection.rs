@@ -85,6 +85,8 @@ pub(crate) struct Connection {
     pub(crate) is_address_validated: bool,
     /// Whether it has succeeded, and is kept for a peer that has missed the last message.
     pub(crate) is_done: bool,
+    /// Whether this side has made the transfer fail, for example because of a disk error.
+    pub(crate) has_failed_locally: bool,
     /// The clients whose transfers of the same file this one replaced, most recent first.
     pub(crate) replaced_clients: Vec<SocketAddr>,
     progress: Option<LastProgress>,
@@ -118,6 +120,7 @@ impl Connection {
             content,
             is_address_validated: false,
             is_done: false,
+            has_failed_locally: false,
             replaced_clients: Vec::new(),
             progress: None,
             cipher: None,
@@ -160,6 +163,7 @@ impl Connection {
             // The rest of the failed step is dropped.
             self.writes.clear();
             self.batch = Batch::default();
+            self.has_failed_locally = error.raw_os_error().is_some();
             let failure = Request::Fail(error.to_string());
             self.step(now, Input::Request(failure), &[], shared);
         }

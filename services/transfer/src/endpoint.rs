@@ -177,6 +177,7 @@ impl Endpoint {
     pub(crate) fn request(&mut self, local_id: u64, request: Request) {
         let now = self.now();
         if let Some(connection) = self.connections.get_mut(&local_id) {
+            connection.has_failed_locally |= matches!(request, Request::Fail(_));
             connection.step(now, Input::Request(request), &[], &mut self.shared);
         }
     }

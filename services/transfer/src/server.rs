@@ -217,7 +217,8 @@ impl Server {
             }
         }
         for request in self.measurements.into_values() {
-            request.fail("UNAVAILABLE", "the server is shutting down");
+            // This is not an error, because the client continues if the server comes back.
+            request.fail("CANCELLED", "the server is shutting down");
         }
         Ok(())
     }
@@ -315,9 +316,10 @@ impl Server {
         let peer = &view.peer;
         let request = self.measurements.remove(&local_id);
         let _entered = request.as_ref().map(|request| request.span().enter());
+        let status = if connection.has_failed_locally { "INTERNAL" } else { "ABORTED" };
         match (request, &failure) {
             (Some(request), None) => request.succeed(),
-            (Some(request), Some(reason)) => request.fail("ABORTED", reason),
+            (Some(request), Some(reason)) => request.fail(status, reason),
             (None, _) => (),
         }
         match failure {

@@ -618,7 +618,7 @@ async fn transfer_continues_the_trace_of_its_command_and_is_counted() {
     assert_eq!(served_requests(side, "Put", "OK"), 1);
 
     shell.fail("list missing", 1).await;
-    assert!(served_requests(side, "Get", "ABORTED") > 0);
+    assert!(served_requests(side, "Get", "NOT_FOUND") > 0);
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ pub fn run(input: &[u8]) -> Option<()> {
                 }
             }
             Received::Truncated(frames, _) => drop(split_envelope(frames, true)),
-            Received::Ready(_) | Received::Ping(_) | Received::Other => (),
+            Received::Ready(..) | Received::Disconnect | Received::Ping(_) | Received::Other => (),
         }
     }
     Some(())

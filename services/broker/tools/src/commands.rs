@@ -1,8 +1,11 @@
 //! The commands `ensemble broker …`. The terminal, the shell and the console share them.
 
+use std::time::SystemTime;
+
 use broker::worker::{GCD, Handler, IS_PRIME};
 use broker::{Client, CompatRequest};
 use bytes::Bytes;
+use chassis::client::channel::record_failed_connect;
 use chassis::clock::timeout;
 use clap::Parser;
 use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
@@ -126,11 +129,13 @@ async fn addresses(session: &Session) -> Result<Vec<String>, Failure> {
 }
 
 async fn connect(session: &Session, addresses: &[String]) -> Result<Client, Failure> {
+    let started = SystemTime::now();
     let reason = match timeout(session.deadline(), Client::connect(addresses)).await {
         Ok(Ok(client)) => return Ok(client),
         Ok(Err(error)) => format!("{error:#}"),
         Err(_) => format!("the ZeroMQ handshake with {} timed out", addresses.join(", ")),
     };
+    record_failed_connect(&addresses[0], started, reason.clone());
     let remedy = "use the broker's service port (5559) or client_inputs (5555)";
     Err(Failure::new(reason).remedy(remedy).unreachable())
 }

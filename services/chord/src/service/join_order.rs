@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
+use chassis::client::health;
 use chassis::telemetry::Span;
+use proto::ensemble::chord::v1::node_service_server::SERVICE_NAME;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::locked;
@@ -26,6 +28,7 @@ pub(super) const OUT_OF_TURN: &str = "OUT_OF_TURN";
 pub(crate) struct JoinOrder {
     /// For each address that has not had its turn, the node before it.
     previous: Mutex<BTreeMap<Arc<str>, NodeClient>>,
+    connector: Connector,
     listed: Vec<Arc<str>>,
     deadline: Instant,
     /// The listed nodes that have not called yet.
@@ -43,11 +46,13 @@ impl JoinOrder {
     ) -> anyhow::Result<Self> {
         let mut previous = BTreeMap::new();
         for (first, second) in addresses.iter().zip(addresses.iter().skip(1)) {
-            let client = NodeClient::new(connector.clone(), first, WAIT_TIMEOUT)?;
+            // With a short deadline, the node would count a call that we abandon as a timeout.
+            let client = NodeClient::new(connector.clone(), first, ORDER_TIMEOUT)?;
             previous.insert(second.clone(), client);
         }
         Ok(Self {
             previous: Mutex::new(previous),
+            connector: connector.clone(),
             listed: addresses.to_vec(),
             deadline: Instant::now() + ORDER_TIMEOUT,
             unheard: Mutex::new(addresses.iter().cloned().collect()),
@@ -72,7 +77,7 @@ impl JoinOrder {
         }
         let Some(previous) = locked(&self.previous).get(address).cloned() else { return true };
         let ready = Span::unsampled().scope(async {
-            while !previous.state().await.is_ok_and(|state| state.ready) {
+            while !self.is_ready(&previous).await {
                 sleep(POLL_INTERVAL).await;
             }
         });
@@ -81,6 +86,15 @@ impl JoinOrder {
         }
         locked(&self.previous).remove(address);
         true
+    }
+
+    async fn is_ready(&self, node: &NodeClient) -> bool {
+        // A node that is waiting for its own turn has no node service yet, and would count a call
+        // to it as an error. A health check tells us whether the service exists.
+        health::report_through(&self.connector, node.address(), SERVICE_NAME, ORDER_TIMEOUT)
+            .await
+            .is_ok()
+            && node.state().await.is_ok_and(|state| state.ready)
     }
 
     async fn until_others_have_called(&self) {

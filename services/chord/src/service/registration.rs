@@ -11,14 +11,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use chassis::client::channel::{Channel, Connector};
 use chassis::client::{Backoff, request};
-use chassis::{Inbox, advice};
+use chassis::telemetry::{PeerStatus, Span, Telemetry, read_instance, write_instance};
+use chassis::{Chassis, Inbox, advice};
 use chord_protocol::{Chord, Id, IdSpace, Membership, Peer, Request};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::registry_service_client::RegistryServiceClient;
 use protocol::Input;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 use tonic_types::StatusExt as _;
 use tracing::{debug, info, warn};
 
@@ -81,7 +82,10 @@ impl From<Status> for Failure {
 
 pub(crate) struct Registration {
     connector: Connector,
+    telemetry: Arc<Telemetry>,
     registry: String,
+    /// Whether the registry is reachable. It goes by its address until it sends its instance id.
+    status: Mutex<PeerStatus>,
     address: String,
     incarnation: u64,
     /// The node's last membership before its restart.
@@ -108,7 +112,7 @@ struct Query {
 
 impl Registration {
     pub(crate) fn new(
-        connector: Connector,
+        chassis: &Chassis,
         registry: &str,
         address: &str,
         stored: Option<Membership>,
@@ -118,7 +122,9 @@ impl Registration {
             stored,
             ring,
             has_stored_ring: AtomicBool::new(false),
-            connector,
+            connector: chassis.connector.clone(),
+            telemetry: chassis.telemetry.clone(),
+            status: Mutex::new(chassis.telemetry.reachability().peer(registry)),
             registry: registry.to_owned(),
             address: address.to_owned(),
             // 0 means that a node never renews.
@@ -170,7 +176,10 @@ impl Registration {
         let mut backoff = BACKOFF;
         loop {
             let delay = backoff.next_delay();
-            match self.try_obtain_id().await {
+            // A node that polls for its turn would otherwise start a trace every time.
+            let is_early = self.is_early.load(Ordering::Relaxed);
+            let span = if is_early { Span::unsampled() } else { Span::current() };
+            match span.scope(self.try_obtain_id()).await {
                 Ok(assigned) => return Ok(assigned),
                 Err(Failure::Rejected(rejection)) if rejection.reason == OUT_OF_TURN => {
                     if !self.is_early.swap(true, Ordering::Relaxed) {
@@ -293,8 +302,7 @@ impl Registration {
             preferred_id: self.stored.as_ref().map(|stored| stored.me.id.0),
             ring: *self.ring.borrow(),
         };
-        let mut client = self.client().await.map_err(Failure::Unreachable)?;
-        let response = client.register(request(message, REQUEST_TIMEOUT)).await?.into_inner();
+        let response = self.send_registration(message).await?;
         let Some(id) = response.id else {
             return Err(Failure::Rejected(RegistryRejection {
                 reason: "FULL".into(),
@@ -314,6 +322,33 @@ impl Registration {
         self.has_stored_ring.store(response.has_stored_ring, Ordering::Relaxed);
         self.registered.store(checked.is_ok(), Ordering::Relaxed);
         checked.map_err(Failure::Unreachable)
+    }
+
+    /// Calls `Register`, and reports whether the registry has responded.
+    async fn send_registration(
+        &self,
+        message: pb::RegisterRequest,
+    ) -> Result<pb::RegisterResponse, Failure> {
+        let is_renewal = message.id.is_some();
+        let mut request = request(message, REQUEST_TIMEOUT);
+        write_instance(request.metadata_mut(), self.telemetry.instance());
+        let client = self.client().await.inspect_err(|_| locked(&self.status).set_reachable(false));
+        let mut client = client.map_err(Failure::Unreachable)?;
+        let sent = Instant::now();
+        let result = client.register(request).await;
+        let metadata = result.as_ref().map_or_else(Status::metadata, Response::metadata);
+        let mut status = locked(&self.status);
+        if let Some(instance) = read_instance(metadata) {
+            *status = self.telemetry.reachability().peer(&instance);
+        }
+        let result = result.map(Response::into_inner).map_err(Failure::from);
+        match result {
+            // A first registration may include the wait for this node's turn.
+            Ok(_) if is_renewal => status.record_round_trip(sent.elapsed()),
+            Ok(_) | Err(Failure::Rejected(_)) => status.set_reachable(true),
+            Err(Failure::Unreachable(_)) => status.set_reachable(false),
+        }
+        result
     }
 
     /// Returns the other nodes that may be running, skipping invalid entries.

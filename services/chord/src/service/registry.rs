@@ -1,9 +1,11 @@
 //! Implements `RegistryService`, the registry's gRPC service.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::clock::Stopwatch;
+use chassis::telemetry::{PeerStatus, Telemetry, read_instance, write_instance};
 use chassis::{Chassis, Events, Flow, NetworkFaults};
 use chord_protocol::{Id, IdSpace, Peer};
 use proto::ensemble::chord::v1 as pb;
@@ -34,6 +36,9 @@ struct Shared {
     table: Mutex<NodeTable>,
     storage: RegistryStorage,
     order: JoinOrder,
+    telemetry: Arc<Telemetry>,
+    /// The instance id and the reachability of each node that has had a lease.
+    statuses: Mutex<BTreeMap<Id, (String, PeerStatus)>>,
 }
 
 impl Registry {
@@ -43,14 +48,18 @@ impl Registry {
         order: JoinOrder,
         chassis: &Chassis,
     ) -> Self {
-        let id_space = table.id_space;
-        let lease = table.lease;
-        let started = Stopwatch::start();
-        let table = Mutex::new(table);
-        let events = chassis.events.clone();
-        let network = chassis.faults.network();
-        let shared =
-            Arc::new(Shared { id_space, lease, started, events, network, table, storage, order });
+        let shared = Arc::new(Shared {
+            id_space: table.id_space,
+            lease: table.lease,
+            started: Stopwatch::start(),
+            events: chassis.events.clone(),
+            network: chassis.faults.network(),
+            table: Mutex::new(table),
+            storage,
+            order,
+            telemetry: chassis.telemetry.clone(),
+            statuses: Mutex::default(),
+        });
         let observed = shared.clone();
         chassis
             .telemetry
@@ -117,10 +126,31 @@ impl Registry {
         for peer in expired {
             let text = format!("no longer lists {}, whose lease has expired", describe(&peer));
             self.0.events.publish(&text);
+            if let Some((_, status)) = locked(&self.0.statuses).get_mut(&peer.id) {
+                std::mem::take(status).lose();
+            }
         }
     }
 
-    async fn add(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Status> {
+    /// Reports the process that has this id as reachable. A node without an instance id isn't
+    /// reported.
+    fn report(&self, id: Id, instance: Option<String>) {
+        let reachability = self.0.telemetry.reachability();
+        let mut statuses = locked(&self.0.statuses);
+        // The id's previous holder has left or restarted, so it must no longer be reported as lost.
+        let _previous = statuses.remove(&id).map(|(name, _status)| reachability.peer(&name));
+        if let Some(instance) = instance {
+            let status = reachability.peer(&instance);
+            status.set_reachable(true);
+            statuses.insert(id, (instance, status));
+        }
+    }
+
+    async fn add(
+        &self,
+        request: pb::RegisterRequest,
+        instance: Option<String>,
+    ) -> Result<pb::RegisterResponse, Status> {
         let address = wire::address("address", &request.address)?;
         let id = request.id.map(|id| wire::id("id", id, self.0.id_space)).transpose()?;
         if let Some(ring) = request.ring {
@@ -130,7 +160,8 @@ impl Registry {
         // A node with data must not wait, because the node before it may need its vote.
         if id.is_none() && request.ring.is_none() && !self.0.order.wait_for_turn(&address).await {
             let message = format!("it is not yet the turn of {address} in CHORD_ORDER");
-            return Err(status_with_reason(Code::Unavailable, OUT_OF_TURN, message));
+            // Waiting is part of a normal start, and UNAVAILABLE would count as a server error.
+            return Err(status_with_reason(Code::FailedPrecondition, OUT_OF_TURN, message));
         }
         self.expire();
         let incarnation = request.incarnation;
@@ -145,6 +176,7 @@ impl Registry {
         let has_stored_ring = self.0.storage.has_ring();
         let response = match registered {
             Ok(id) => {
+                self.report(id, instance);
                 self.store().await?;
                 if is_new {
                     let peer = Peer { id, address };
@@ -193,6 +225,7 @@ impl Registry {
         if !locked(&self.0.table).deregister(Id(id)) {
             return Err(no_node(id));
         }
+        self.report(Id(id), None);
         self.store().await?;
         self.0.events.publish(&format!("released id {id}, because its node has left"));
         Ok(pb::DeregisterResponse {})
@@ -233,8 +266,12 @@ impl RegistryService for Registry {
         &self,
         request: Request<pb::RegisterRequest>,
     ) -> Result<Response<pb::RegisterResponse>, Status> {
+        let instance = read_instance(request.metadata());
         let request = self.receive(request).await;
-        self.respond(self.add(request).await).await
+        let mut result = self.respond(self.add(request, instance).await).await;
+        let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
+        write_instance(metadata, self.0.telemetry.instance());
+        result
     }
 
     async fn deregister(

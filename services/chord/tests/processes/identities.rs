@@ -7,6 +7,7 @@ use chassis::client::inject::{Direction, Injection};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::peers::v1::Handshake;
 use rustix::process::Signal;
+use testing::http::{self, until_reported};
 use testing::peers::rejection;
 use testing::process::free_address;
 use testing::wait::{until_logged, until_ok};
@@ -30,9 +31,9 @@ async fn partitioned_registry_assigns_an_id_only_after_it_has_healed() {
 #[tokio::test]
 async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
     let mut ring = TestRing::new(5);
-    let order = ring.nodes.addresses(1..=2).join(",");
+    let order = ring.nodes.addresses(1..=3).join(",");
     ring.run_registry(&[("CHORD_ORDER", &order)]).await;
-    ring.nodes.run(2);
+    ring.nodes.run_all([2, 3]);
     until_logged(&ring.nodes[2], "waiting for other nodes").await;
     // During a long wait, a temporary server has the node's port.
     until_logged(&ring.nodes[2], "serving health checks").await;
@@ -40,6 +41,27 @@ async fn node_that_starts_early_waits_for_its_turn_and_gets_the_same_id() {
     assert!(ring.assigned(1).await.contains("node_id=24,"));
     assert!(ring.assigned(2).await.contains("node_id=26,"));
     ring.wait_until_stable().await;
+    for address in [ring.registry_address(), ring.nodes.address(2)] {
+        let (_, metrics) = http::request(address, "GET", "/metrics", None).unwrap();
+        assert!(!metrics.contains("error_type=\"UN"), "waiting is not an error: {metrics}");
+    }
+}
+
+#[tokio::test]
+async fn registry_and_node_report_each_others_crash_but_not_a_departure() {
+    let mut ring = TestRing::with_registry(5, &[("ENSEMBLE_INSTANCE", "registry")]).await;
+    let registry = ring.registry_address();
+    ring.nodes.run_with(1, &[("ENSEMBLE_INSTANCE", "node")]);
+    ring.assigned(1).await;
+    until_reported(ring.nodes.address(1), "registry", Some("1")).await;
+    ring.kill_registry();
+    until_reported(ring.nodes.address(1), "registry", Some("0")).await;
+    ring.run_registry(&[]).await;
+    until_reported(registry, "node", Some("1")).await;
+    ring.nodes.kill(1);
+    until_reported(registry, "node", Some("0")).await;
+    ring.registry_client().await.deregister(pb::DeregisterRequest { id: 24 }).await.unwrap();
+    until_reported(registry, "node", None).await;
 }
 
 #[tokio::test]

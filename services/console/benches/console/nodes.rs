@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use proto::ensemble::observe::v1::observe_service_server::{ObserveService, ObserveServiceServer};
 use proto::ensemble::observe::v1::watch_response::Payload;
-use proto::ensemble::observe::v1::{WatchRequest, WatchResponse};
+use proto::ensemble::observe::v1::{PingRequest, PingResponse, WatchRequest, WatchResponse};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tokio_stream::{Stream, StreamExt as _};
@@ -68,6 +68,10 @@ impl Node {
 #[tonic::async_trait]
 impl ObserveService for Node {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+
+    async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+        Ok(Response::new(PingResponse::default()))
+    }
 
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let node = *self;

@@ -1,17 +1,19 @@
 //! Watches the process at one address through its health and observe services.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use chassis::client::channel::{Channel, Connector};
+use chassis::clock::timeout;
+use chassis::telemetry::{PeerStatus, Reachability};
 use command::is_of_system;
 use command::watch::now;
 use proto::ensemble::faults::v1::DescribeRequest;
 use proto::ensemble::faults::v1::fault_service_client::FaultServiceClient;
 use proto::ensemble::observe::v1::observe_service_client::ObserveServiceClient;
 use proto::ensemble::observe::v1::watch_response::Payload;
-use proto::ensemble::observe::v1::{LogLevel, WatchRequest, WatchResponse};
-use tokio::sync::{Notify, mpsc};
+use proto::ensemble::observe::v1::{LogLevel, PingRequest, WatchRequest, WatchResponse};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status};
@@ -23,6 +25,7 @@ use super::RESTART_WINDOW;
 use crate::limits::truncate_text;
 use crate::messages::Health;
 use crate::state::{EVENT_LIMIT, Identity, Update};
+use crate::supervisor::Process;
 
 /// The deadline of a connection attempt and of a request.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,6 +33,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const SHORT_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The retry interval after [`RESTART_WINDOW`].
 const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A process that takes longer to answer a ping is reported as unreachable.
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest time between two views of a node.
 const VIEW_INTERVAL_MS: u32 = 50;
 /// The longest time between two views, used in large clusters.
@@ -60,6 +66,12 @@ pub(super) struct Watcher {
     /// Notified when the process is identified. Earlier health reports would be ignored.
     identified: Notify,
     state: Mutex<HealthState>,
+    reachability: Reachability,
+    /// The process's entry there.
+    status: Mutex<PeerStatus>,
+    /// What the supervisor says about the process, if it has one.
+    process: Option<watch::Receiver<Process>>,
+    created: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +126,10 @@ impl Watcher {
             system: None,
             identified: Notify::new(),
             state: Mutex::default(),
+            reachability: Reachability::default(),
+            status: Mutex::default(),
+            process: None,
+            created: Instant::now(),
         }
     }
 
@@ -127,13 +143,15 @@ impl Watcher {
         }
     }
 
-    /// Ignores another user's process, which may have taken the port of a stopped service.
-    pub(super) fn of_own_user(self) -> Self {
-        Self { connector: self.connector.to_own_user(), ..self }
+    /// Watches a service of the supervisor. It ignores another user's process, which may have taken
+    /// the port of a stopped service.
+    pub(super) fn supervised(self, process: watch::Receiver<Process>) -> Self {
+        Self { connector: self.connector.to_own_user(), process: Some(process), ..self }
     }
 
     /// Watches the process, and connects again whenever the connection ends.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self, reachability: Reachability) {
+        self.reachability = reachability;
         let mut lost = None;
         loop {
             if self.connect_and_watch().await {
@@ -158,6 +176,7 @@ impl Watcher {
         if let Ok(channel) = connection {
             self.watch_connection(channel).await;
         }
+        self.report_unreachable();
         self.report(Update::Health(Health::Unreachable)).await;
         is_connected
     }
@@ -202,6 +221,47 @@ impl Watcher {
         tokio::select! {
             () = observing => (),
             () = self.watch_health(channel.clone()) => (),
+            () = self.ping(channel.clone()) => (),
+        }
+    }
+
+    fn status(&self) -> MutexGuard<'_, PeerStatus> {
+        self.status.lock().expect("the lock is not poisoned")
+    }
+
+    /// Reports a process that has answered before, or that the supervisor should have started by
+    /// now. The other entries of `CONSOLE_NODES` mostly belong to systems that aren't running.
+    fn report_unreachable(&self) {
+        let mut status = self.status();
+        match self.process.as_ref().map(|process| *process.borrow()) {
+            Some(Process::Finished) => *status = PeerStatus::default(),
+            Some(_) if RESTART_WINDOW < self.created.elapsed() => {
+                *status = self.reachability.peer(&self.service);
+            }
+            Some(_) | None => (),
+        }
+        status.set_reachable(false);
+    }
+
+    /// Reports in the console's metrics whether the process responds. A server without peers has no
+    /// other witness.
+    async fn ping(&self, channel: Channel) {
+        let mut client = ObserveServiceClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
+        loop {
+            let sent = Instant::now();
+            match timeout(PING_TIMEOUT, client.ping(PingRequest {})).await {
+                Ok(Ok(response)) => {
+                    let status = self.reachability.peer(&response.get_ref().instance);
+                    status.record_round_trip(sent.elapsed());
+                    *self.status() = status;
+                }
+                Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                    *self.status() = PeerStatus::default();
+                    std::future::pending().await
+                }
+                Ok(Err(_)) | Err(_) => self.report_unreachable(),
+            }
+            tokio::time::sleep(PING_INTERVAL).await;
         }
     }
 
@@ -324,6 +384,7 @@ async fn describe_faults(channel: Channel) -> Update {
 
 #[cfg(test)]
 mod tests {
+    use proto::ensemble::observe::v1::PingResponse;
     use proto::ensemble::observe::v1::observe_service_server::{
         ObserveService, ObserveServiceServer,
     };
@@ -371,6 +432,10 @@ mod tests {
         type WatchStream =
             tokio_stream::Iter<std::array::IntoIter<Result<WatchResponse, Status>, 2>>;
 
+        async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+            Ok(Response::new(PingResponse::default()))
+        }
+
         async fn watch(
             &self,
             _: Request<WatchRequest>,
@@ -412,7 +477,7 @@ mod tests {
     #[tokio::test]
     async fn large_views_are_ignored() {
         let (watcher, mut received) = hostile_watcher();
-        tokio::spawn(watcher.run());
+        tokio::spawn(watcher.run(Reachability::default()));
         let mut events = Vec::new();
         while events.len() < 2 {
             let report = tokio::time::timeout(Duration::from_secs(60), received.recv()).await;

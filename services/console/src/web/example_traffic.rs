@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use chassis::telemetry::{Span, start_trace};
+use command::watch::now;
 use command::{Commands, Output};
 use page::{Json, json_response};
 use serde::Deserialize;
@@ -18,13 +19,18 @@ use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, info_span};
 
 use super::Console;
-use super::run::Browser;
+use super::run::{Browser, record_failure};
 use crate::messages::{Health, Node};
+use crate::supervisor::Process;
 
 /// The span attribute with the command line of an example request.
 const ACTION: &str = "ensemble.action";
 /// The pause between a system's response and its next request.
 const PAUSE: Duration = Duration::from_millis(500);
+/// A system has started when all its known nodes have served for this many milliseconds.
+const SETTLED_MS: u64 = 3_000;
+/// It also counts as started when any node has served for this long.
+const START_LIMIT_MS: u64 = 30_000;
 
 /// The body of `POST /traffic`.
 #[derive(Debug, Deserialize)]
@@ -59,24 +65,36 @@ pub(crate) fn spawn_senders(console: &Console) {
 /// Sends one request at a time, so that requests cannot pile up while the system is down.
 async fn send_in_turn(console: &Console, commands: &Commands) {
     let system = commands.definition().get_name().to_owned();
+    let mut has_started = false;
     for line in commands.examples.traffic.iter().cycle() {
         tokio::time::sleep(PAUSE).await;
-        while !is_due(console, &system) {
+        while !is_due(console, &system, &mut has_started) {
             tokio::time::sleep(PAUSE).await;
         }
         // Turning the switch off does not cancel a request, which might leave a lock held.
-        send(console, commands, line).await;
+        send(console, &system, commands, line).await;
     }
 }
 
-fn is_due(console: &Console, system: &str) -> bool {
+/// Requests begin once a system has started, so that a healthy start has no failures. They continue
+/// while it is down, unless it was stopped on purpose, so that an outage shows in the traces.
+fn is_due(console: &Console, system: &str, has_started: &mut bool) -> bool {
     let state = console.state();
-    let serves = |node: &Node| node.system == system && node.health == Health::Serving;
-    state.is_traffic_on && state.nodes.values().any(serves)
+    let is_stopped =
+        |node: &Node| matches!(node.process, Some(Process::Stopped | Process::Finished));
+    let nodes = || state.nodes.values().filter(|node| node.system == system && !is_stopped(node));
+    // A process without a view is alive, but is still waiting to join.
+    let has_served = |node: &Node, ms| {
+        node.health == Health::Serving && node.view.is_some() && node.since + ms <= now()
+    };
+    *has_started |= nodes().all(|node| has_served(node, SETTLED_MS))
+        || nodes().any(|node| has_served(node, START_LIMIT_MS));
+    *has_started &= nodes().next().is_some();
+    state.is_traffic_on && *has_started
 }
 
 /// Runs a command to its end. A failure shows in its trace.
-async fn send(console: &Console, commands: &Commands, line: &str) {
+async fn send(console: &Console, system: &str, commands: &Commands, line: &str) {
     let text = line.trim_start_matches("ensemble ");
     let name = text.split(' ').take(2).collect::<Vec<_>>().join(" ");
     let span = start_trace(info_span!("command", otel.name = name));
@@ -84,17 +102,13 @@ async fn send(console: &Console, commands: &Commands, line: &str) {
     let run = async {
         let mut execution = match commands.start_example(line, Arc::new(Browser::new(console))) {
             Ok(execution) => execution,
-            Err(error) => return Some(error.to_string()),
+            Err(error) => return Span::of(&span).fail(error.to_string()),
         };
-        let mut failure = None;
         while let Some(output) = execution.next().await {
-            if let Output::Failure(error) = output {
-                failure = Some(error.to_string());
+            if let Output::Failure(failure) = output {
+                record_failure(console, system, &failure);
             }
         }
-        failure
     };
-    if let Some(reason) = run.instrument(span.clone()).await {
-        Span::of(&span).fail(reason);
-    }
+    run.instrument(span.clone()).await;
 }

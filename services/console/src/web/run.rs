@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail};
 use axum::body::{Body, Bytes};
@@ -16,12 +16,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chassis::client::channel::Connector;
+use chassis::client::channel::{Connector, record_failed_connect};
 use chassis::telemetry::{Span, start_trace};
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use command::watch::now;
-use command::{Cache, Commands, Execution, File, Frontend, Node, Output, Secret, has_role, strip};
+use command::{
+    Cache, Commands, Execution, Failure, File, Frontend, Node, Output, Secret, has_role, strip,
+};
 use page::{Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -229,6 +231,7 @@ async fn execute(
                 Output::Status(_) => (),
                 Output::Failure(error) => {
                     send(json!({ "failure": error.to_string() })).await;
+                    record_failure(console, &request.system, &error);
                     failure = Some(error.to_string());
                 }
             }
@@ -241,9 +244,6 @@ async fn execute(
         return send(json!({ "done": { "took_us": took_us } })).await;
     }
     let trace_id = Span::of(&span).ids().map(|(trace_id, _)| trace_id.to_string());
-    if let Some(reason) = &failure {
-        Span::of(&span).fail(reason.clone());
-    }
     // The span must not include the time in which the browser reads the last line.
     drop(span);
     send(json!({ "done": { "took_us": took_us, "trace_id": trace_id } })).await;
@@ -258,6 +258,27 @@ async fn execute(
         trace_id,
     };
     console.state().add_action(action);
+}
+
+/// Fails the current command's span, and names the nodes that it was not given to try.
+pub(super) fn record_failure(console: &Console, system: &str, failure: &Failure) {
+    let state = console.state();
+    let nodes = state.nodes.values().filter(|node| failure.unreachable && node.system == system);
+    let down = nodes.filter(|node| node.health == Health::Unreachable);
+    let down: Vec<_> = down.map(|node| (node.service.clone(), node.address.clone())).collect();
+    drop(state);
+    for (service, address) in down {
+        let reason = format!("skipped, because {service} is unreachable");
+        record_failed_connect(&address, SystemTime::now(), reason);
+    }
+    let reason = match &failure.summary {
+        Some(summary) => summary.clone(),
+        None if failure.reason.is_empty() => {
+            format!("the command exited with code {}", failure.code)
+        }
+        None => failure.to_string(),
+    };
+    Span::current().fail_as("_OTHER", reason);
 }
 
 /// Whether the console may run the command that these arguments select.

@@ -103,8 +103,8 @@ fn console_and_own_collector_both_receive_the_whole_trace() {
     let (.., id) = eventually("the request succeeds", || {
         Some(console.run("overlay forward hello")).filter(|(_, failure, _)| failure.is_none())
     });
-    // The command, and a CLIENT and a SERVER span for the hop to each process.
-    let count = 1 + 2 * SERVICES.len();
+    // The command, the queue, three workers, and two spans for the hop to each process.
+    let count = 5 + 2 * SERVICES.len();
     let shown = trace(&console, &id, |spans| spans.len() == count);
     let shown: BTreeSet<_> = shown.iter().filter_map(|span| span["span_id"].as_str()).collect();
     let spans = eventually("the collector has all spans", || {

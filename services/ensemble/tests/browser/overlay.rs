@@ -102,7 +102,7 @@ fn traces(page: &Page) {
     let id = page.wait_until(
         "a trace of the console and all six processes",
         "const row = [...document.querySelectorAll('#trace-list a')]
-           .find((each) => each.textContent.includes('13 spans'));
+           .find((each) => each.textContent.includes('17 spans'));
          return row?.dataset.trace;",
         &[],
     );
@@ -115,15 +115,15 @@ fn traces(page: &Page) {
         &[],
     );
     page.expect_text("#waterfall", "Request → B");
-    page.click("#waterfall li:nth-child(5) .span-row");
+    page.click("#waterfall li:nth-child(6) .span-row");
     page.expect_text("#span-detail", "overlay-team-leader");
     page.click("#trace-export");
     let (_, trace) = page.downloaded("trace-", ".json");
-    assert_eq!(count_spans(&trace), 13, "{trace}");
+    assert_eq!(count_spans(&trace), 17, "{trace}");
     page.click("a[href='#/traces']");
     page.click("#traces-export");
     let (_, all) = page.downloaded("traces", ".json");
-    assert!(count_spans(&all) > 13, "{all}");
+    assert!(count_spans(&all) > 17, "{all}");
     // The page waits for a trace that has not arrived yet.
     let unknown_id = "0123456789abcdef0123456789abcdef";
     page.run("location.hash = `#/traces/${arguments[0]}`;", &[json!(unknown_id)]);

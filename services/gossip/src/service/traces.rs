@@ -14,16 +14,14 @@ impl TraceRules<Gossip> for Service {
         Some(match message {
             Message::Rumors { rumors } => {
                 let items = rumors.iter().map(|forwarded| item(forwarded.rumor.version));
-                Hop::message("Rumors").carrying(items)
+                Hop::message("Rumors").carrying(items).broadcast()
             }
-            Message::Feedback { .. } => Hop::message("Feedback").last(),
+            Message::Feedback { .. } => Hop::ack("Feedback"),
             Message::PushPull { rumors, .. } => {
                 let items = rumors.iter().map(|rumor| item(rumor.version));
                 Hop::message("PushPull").carrying(items).last()
             }
-            Message::Report(report) => {
-                Hop::message("Report").carrying([item(report.version)]).last()
-            }
+            Message::Report(report) => Hop::ack("Report").carrying([item(report.version)]),
             Message::Pull
             | Message::Register { .. }
             | Message::Registered

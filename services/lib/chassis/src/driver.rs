@@ -4,6 +4,7 @@
 //! - `faults.rs`: the injected faults that the loop applies to messages.
 //! - `inbox.rs`: the bounded queue of inputs.
 //! - `link_margin.rs`: the extra time that slow links need.
+//! - `peer_work.rs`: measures the work that peers ask for.
 //! - `pending_requests.rs`: matches outcomes to the callers that are waiting for them.
 //! - `timers.rs`: the armed timers.
 //! - `trace_rules.rs`: what a system tells the driver so that requests can be traced.
@@ -13,6 +14,7 @@ pub(crate) mod event_loop;
 pub(crate) mod faults;
 pub(crate) mod inbox;
 pub(crate) mod link_margin;
+mod peer_work;
 pub(crate) mod pending_requests;
 mod timers;
 pub(crate) mod trace_rules;

@@ -39,6 +39,7 @@
 //! - `installation.rs`: distinguishes this installation's nodes from those of another.
 //! - `link.rs`: the state of the link to one peer.
 //! - `node_list.rs`: parses the lists of nodes in settings and files.
+//! - `ping.rs`: finds out which peers are reachable, for metrics and traces.
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reconnect.rs`: the backoff between connection attempts.
 //! - `slow_link.rs`: reports delays and the progress of long messages, and
@@ -51,6 +52,7 @@ mod handshake;
 mod installation;
 mod link;
 mod node_list;
+mod ping;
 mod queue;
 mod reconnect;
 mod slow_link;
@@ -92,6 +94,7 @@ use crate::client::channel::{Connector, connect_remedy, reason};
 use crate::driver::faults::InjectedFaults;
 use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::{CAUSES_LIMIT, Cause, HopSpans};
+use crate::telemetry::reachability::{LOST_PERIOD, Reachability};
 use crate::telemetry::traffic::Traffic;
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
@@ -171,6 +174,12 @@ pub trait Hooks: Send + Sync + 'static {
     /// Called when a link to this peer is rejected, with the reason as a constant and as a text.
     fn on_rejected(&self, _peer: &Peer, _code: &str, _reason: &str) {}
 
+    /// Whether the protocol keeps calling nodes that have left. A failed connection attempt is then
+    /// no sign of a fault, and only a link that breaks or falls silent is reported.
+    fn calls_former_members(&self) -> bool {
+        false
+    }
+
     /// Called when this process must stop. The links stay open until it returns.
     async fn before_close(&self) {}
 
@@ -197,6 +206,8 @@ struct Shared {
     logged_rejections: Mutex<BTreeSet<(u64, String)>>,
     connector: Connector,
     traffic: Traffic,
+    reachability: Reachability,
+    instance: String,
     faults: InjectedFaults,
     inbox: Box<dyn AnyInbox>,
     /// `None` if the links are not measured.
@@ -206,6 +217,14 @@ struct Shared {
     streams: watch::Sender<Streams>,
     /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
+}
+
+/// Where the links report to, and this process's `service.instance.id`.
+#[derive(Default)]
+struct Reporting {
+    traffic: Traffic,
+    reachability: Reachability,
+    instance: String,
 }
 
 #[derive(Default)]
@@ -242,7 +261,7 @@ impl Drop for OpenStream<'_> {
 impl Links {
     fn new(
         connector: Connector,
-        traffic: Traffic,
+        Reporting { traffic, reachability, instance }: Reporting,
         faults: InjectedFaults,
         identity: Identity,
         is_textbook: bool,
@@ -262,6 +281,8 @@ impl Links {
             logged_rejections: Mutex::default(),
             connector,
             traffic,
+            reachability,
+            instance,
             faults,
             margin: inbox.link_margin().filter(|_| !is_textbook),
             inbox,
@@ -283,8 +304,8 @@ impl Links {
         }));
     }
 
-    /// Starts the task that closes idle links, and all links at shutdown.
-    fn close_at_shutdown(&self, mut shutdown: Shutdown) {
+    /// Starts the task that pings the peers and closes idle links, and all links at shutdown.
+    fn maintain_until(&self, mut shutdown: Shutdown) {
         let links = self.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -293,6 +314,7 @@ impl Links {
                     links.close().await;
                 }
                 () = links.close_idle_links() => (),
+                () = links.ping_periodically() => (),
             }
         });
     }
@@ -344,9 +366,13 @@ impl Links {
     fn send_encoded(&self, to: NodeId, message: Bytes, spans: &HopSpans) -> bool {
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
-        let traces = spans.send_to(&link.peer.name, &link.peer.address);
+        let traces = spans.send_to(|| link.destination());
         self.dial_if_closed(link);
-        self.push_timed(&mut links, to, Frame { traces, ..message.into() })
+        if !self.push_timed(&mut links, to, Frame { traces, ..message.into() }) {
+            return false;
+        }
+        self.await_acknowledgment(links.get_mut(&to).expect("the links are locked"), spans);
+        true
     }
 
     /// Opens a link to a known node if there is none, without sending a message.
@@ -438,9 +464,11 @@ impl Links {
         }
     }
 
-    /// Closes the links that had no message since the last call.
+    /// Closes the links that had no message since the last call. The link to a silent peer stays
+    /// open, so that pings detect its return.
     fn close_unused_links(&self) {
-        self.links().values_mut().filter(|link| !link.take_used()).for_each(PeerLink::close);
+        let is_idle = |link: &&mut PeerLink| !link.take_used() && link.liveness.failure.is_none();
+        self.links().values_mut().filter(is_idle).for_each(PeerLink::close);
     }
 
     /// Opens a link and reads from it until it closes, unless the other node opens one meanwhile.
@@ -532,6 +560,7 @@ impl Links {
             fingerprints: self.installation().fingerprints(),
             seeds: Vec::new(),
             is_probe: false,
+            instance: self.0.instance.clone(),
             details: self.0.hooks.details(to),
         }
     }
@@ -542,6 +571,7 @@ impl Links {
         self.installation().mark_contacted(node);
         if let Some(link) = self.links().get_mut(&node) {
             link.incarnation = Some(remote.incarnation);
+            self.start_pinging(link, &remote.instance);
         }
         self.merge_fingerprints(node, &remote.fingerprints);
     }
@@ -584,6 +614,7 @@ impl Links {
                 return link.yield_to_peer();
             }
             let Some(is_new) = link.fail(&reason, !code.is_empty()) else { return };
+            self.report_failed_dial(link, &reason);
             is_new
         };
         if code.is_empty() || !is_new {
@@ -658,6 +689,9 @@ impl Links {
             Ok(()) => debug!(peer = name, stops = is_peer_stopping, "link closed"),
             Err(status) if is_current && !is_peer_stopping => {
                 warn!(peer = name, reason = reason(status), "link broken");
+                if let Some(link) = self.links().get_mut(&from).filter(|link| !link.is_open()) {
+                    self.report_unreachable(link, "its link broke", LOST_PERIOD);
+                }
             }
             Err(_) => (),
         }

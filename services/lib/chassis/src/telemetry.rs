@@ -12,6 +12,7 @@
 //! - `log_output.rs`: installs the `tracing` subscriber, and writes the log to standard output.
 //! - `log_stream.rs`: streams the log to observers.
 //! - `observed.rs`: metrics that are read on demand, such as those of the process.
+//! - `reachability.rs`: which peers this process can reach.
 //! - `requests.rs`: the span and the duration of each request that a process serves.
 //! - `resource.rs`: the attributes that identify this process to a backend.
 //! - `sampling.rs`: chooses the requests that start a trace.
@@ -30,6 +31,7 @@ pub mod log_limit;
 pub(crate) mod log_output;
 pub(crate) mod log_stream;
 mod observed;
+pub(crate) mod reachability;
 mod requests;
 mod resource;
 pub(crate) mod sampling;
@@ -38,6 +40,7 @@ pub(crate) mod traffic;
 mod view_metrics;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
@@ -47,7 +50,7 @@ use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 pub use opentelemetry::trace::SpanKind;
 use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
 use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
-use opentelemetry_sdk::metrics::{Instrument, InstrumentKind, SdkMeterProvider, Stream};
+use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -56,6 +59,7 @@ pub use self::export::settings::warnings;
 pub(crate) use self::http_requests::OverTls;
 pub use self::http_requests::record_http_requests;
 pub use self::observed::observe;
+pub use self::reachability::{PeerStatus, Reachability, read_instance, write_instance};
 pub use self::requests::{Requests, ServedRequest};
 pub use self::sampling::RequestRate;
 use self::sampling::{Caller, Sampler};
@@ -73,12 +77,11 @@ pub fn lost_messages(meter: &Meter) -> Counter<u64> {
     meter.u64_counter(names::LINK_LOST).with_description(description).build()
 }
 
-/// The SDK merges an instrument's series beyond 2,000. An observed metric may need more, because it
-/// can have a series for each object that users create.
+const WIDE_SCOPE: &str = "ensemble.wide";
+
 fn raise_series_limit(instrument: &Instrument) -> Option<Stream> {
-    let observed = [InstrumentKind::ObservableCounter, InstrumentKind::ObservableGauge];
-    let stream = observed.contains(&instrument.kind()).then(Stream::builder)?;
-    stream.with_cardinality_limit(1_000_000).build().ok()
+    let stream = (instrument.scope().name() == WIDE_SCOPE).then(Stream::builder)?;
+    stream.with_cardinality_limit(100_000).build().ok()
 }
 
 /// The metrics and traces of this process.
@@ -86,6 +89,7 @@ fn raise_series_limit(instrument: &Instrument) -> Option<Stream> {
 pub struct Telemetry {
     registry: prometheus::Registry,
     providers: Providers,
+    reachability: Reachability,
     sampler: Sampler,
     /// False if `OTEL_TRACES_SAMPLER` chooses a sampler of the SDK instead.
     samples_by_rate: bool,
@@ -107,13 +111,17 @@ impl Telemetry {
         let metrics =
             SdkMeterProvider::builder().with_reader(exporter).with_view(raise_series_limit);
         let providers = Providers::start(role, common, environment, connector, metrics)?;
-        observed::observe_process(&providers.metrics.meter("ensemble"));
+        let meter = providers.metrics.meter("ensemble");
+        observed::observe_process(&meter);
+        let reachability = Reachability::default();
+        reachability.export(&meter);
         if let Some(provider) = &providers.traces {
             // A process starts its telemetry only once.
             let _ = span::TRACER.set(BoxedTracer::new(Box::new(provider.tracer("ensemble"))));
         }
         Ok(Self {
             registry,
+            reachability,
             sampler: Sampler::default(),
             samples_by_rate: environment.get("OTEL_TRACES_SAMPLER").is_none(),
             pushes: providers.pushes_metrics,
@@ -124,6 +132,22 @@ impl Telemetry {
     /// Returns the meter that creates a role's instruments.
     pub fn meter(&self) -> Meter {
         self.providers.metrics.meter("ensemble")
+    }
+
+    /// Returns a meter whose instruments may have 100,000 series instead of 2,000, such as one for
+    /// each object that users create. The SDK allocates their tables up front.
+    pub fn wide_meter(&self) -> Meter {
+        self.providers.metrics.meter(WIDE_SCOPE)
+    }
+
+    /// Returns this process's `service.instance.id`, by which its peers should name it.
+    pub fn instance(&self) -> &str {
+        &self.providers.instance
+    }
+
+    /// Returns the table in which this process reports the peers that it can reach.
+    pub fn reachability(&self) -> Reachability {
+        self.reachability.clone()
     }
 
     /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.
@@ -173,7 +197,7 @@ impl Telemetry {
     ) -> Span {
         let is_root = parent.is_none();
         let is_admitted =
-            || if is_root { self.sampler.admits(caller, arrived) } else { parent.is_sampled() };
+            || if is_root { self.admits(caller, arrived) } else { parent.is_sampled() };
         let span = if !self.samples_by_rate || is_admitted() {
             let builder = SpanBuilder::from_name(method.to_owned()).with_kind(SpanKind::Server);
             parent.start(builder.with_start_time(SystemTime::now() - arrived.elapsed()))
@@ -194,7 +218,11 @@ impl Telemetry {
     /// task. The work is sampled like a request from a connection with this `rate`.
     pub fn should_sample(&self, rate: &RequestRate) -> bool {
         let now = Instant::now();
-        self.traces() && (!self.samples_by_rate || self.sampler.admits(rate.count(now), now))
+        self.traces() && (!self.samples_by_rate || self.admits(rate.count(now), now))
+    }
+
+    fn admits(&self, caller: Caller, now: Instant) -> bool {
+        self.sampler.admits(caller, now, span::SPAN_COUNT.load(Ordering::Relaxed))
     }
 
     /// Exports everything that is still queued, within a time limit.

@@ -74,6 +74,8 @@ pub struct Failure {
     pub reason: String,
     /// What the user can do about it, if anything.
     pub remedy: String,
+    /// What the responses have reported instead of a reason, for the command's trace.
+    pub summary: Option<String>,
     /// The exit code of the process.
     pub code: u8,
     /// No node could be reached, so perhaps none is running.
@@ -83,7 +85,13 @@ pub struct Failure {
 impl Failure {
     /// A failure with exit code 1.
     pub fn new(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), remedy: String::new(), code: 1, unreachable: false }
+        Self {
+            reason: reason.into(),
+            remedy: String::new(),
+            summary: None,
+            code: 1,
+            unreachable: false,
+        }
     }
 
     /// The failure of `get` and `delete` in every store. Its exit code is 3, so that a script can

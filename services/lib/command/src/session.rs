@@ -320,6 +320,8 @@ impl Session {
             let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
             match view(self.connector().clone(), node.address.clone(), self.deadline()).await {
                 Ok(view) if view[field].is_u64() => return Ok(format!("{host}:{}", view[field])),
+                // The process that has the port is probably the one that didn't respond.
+                Ok(_) if !problem.is_empty() => (),
                 Ok(_) => problem = format!("{} does not report its {field}", node.address),
                 Err(error) => problem = describe(&error),
             }

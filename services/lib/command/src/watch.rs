@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chassis::client::channel::Connector;
+use chassis::client::channel::{Connector, describe, record_failed_connect};
 use chassis::client::request;
 use chassis::telemetry::Span;
 use proto::ensemble::observe::v1::WatchRequest;
@@ -107,8 +107,12 @@ pub fn view(
             }
             anyhow::bail!("{address} did not report its state")
         };
-        // Leaving the stream cancels the call, which would look like an error in a command's trace.
-        tokio::time::timeout(deadline, Span::unsampled().scope(watching)).await?
+        // This call only prepares a command's request, so the trace shows it only if it fails.
+        let started = SystemTime::now();
+        let view = tokio::time::timeout(deadline, Span::unsampled().scope(watching)).await;
+        view.unwrap_or_else(|elapsed| Err(elapsed.into())).inspect_err(|error| {
+            record_failed_connect(&address, started, format!("{address}: {}", describe(error)));
+        })
     })
 }
 

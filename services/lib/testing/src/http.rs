@@ -56,3 +56,17 @@ pub fn served_requests(address: &str, method: &str, status: &str) -> u64 {
     let line = metrics.lines().find(|line| parts.iter().all(|part| line.contains(part)));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
 }
+
+/// Waits until the metrics at `host:port` report this peer as reachable (`"1"`) or unreachable
+/// (`"0"`), or don't report it.
+pub async fn until_reported(address: &str, peer: &str, expected: Option<&str>) {
+    let label = format!("peer=\"{peer}\"");
+    crate::wait::until_ok(async || {
+        let (_, metrics) =
+            request(address, "GET", "/metrics", None).map_err(|it| it.to_string())?;
+        let mut lines = metrics.lines().filter(|line| line.starts_with("ensemble_peer_reachable"));
+        let value = lines.find(|line| line.contains(&label)).and_then(|it| it.rsplit(' ').next());
+        if value == expected { Ok(()) } else { Err(metrics) }
+    })
+    .await;
+}

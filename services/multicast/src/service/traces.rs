@@ -12,14 +12,14 @@ use super::Service;
 impl TraceRules<Multicast> for Service {
     fn hop(_: &Multicast, message: &Message) -> Option<Hop> {
         Some(match message {
-            Message::Packet(packet) if packet.batches.is_empty() => Hop::message("Ack").last(),
+            Message::Packet(packet) if packet.batches.is_empty() => Hop::ack("Ack"),
             Message::Packet(packet) => {
                 let posts = packet.batches.iter().flat_map(|batch| batch.posts.iter());
-                Hop::message("Batch").carrying(posts.map(item))
+                Hop::message("Batch").carrying(posts.map(item)).broadcast()
             }
             Message::Frame(frame) => match frame.message.kind {
-                Kind::Message(_) => Hop::message("Message"),
-                Kind::Ack(_) => Hop::message("Ack").last(),
+                Kind::Message(_) => Hop::message("Message").broadcast(),
+                Kind::Ack(_) => Hop::ack("Ack"),
             },
             Message::Direct(_) => Hop::message("Direct").last(),
             Message::Heartbeat(_)

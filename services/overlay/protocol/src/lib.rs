@@ -156,6 +156,8 @@ pub struct Overlay {
     last_request_id: u64,
     /// The request that arrived last.
     newest_request: Option<RequestId>,
+    /// The neighbors that the last step left out of a request.
+    skipped: Vec<(RequestId, Missing)>,
     is_leaving: bool,
     /// Whether the queue has been full and is still more than half full.
     was_full: bool,
@@ -173,6 +175,7 @@ impl Protocol for Overlay {
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
+        self.skipped.clear();
         match input {
             Input::Start | Input::Timeout(Timer::Heartbeat) => self.check_heartbeats(out),
             Input::Message(peer, _) | Input::Unreachable(peer) | Input::Transferring(peer)
@@ -251,6 +254,7 @@ impl Overlay {
             subrequest_owners: BTreeMap::new(),
             last_request_id: random.random(),
             newest_request: None,
+            skipped: Vec::new(),
             is_leaving: false,
             was_full: false,
             totals: Totals::default(),
@@ -266,6 +270,11 @@ impl Overlay {
     /// Returns the id that this process gave to the request that arrived last.
     pub fn newest_request(&self) -> Option<RequestId> {
         self.newest_request
+    }
+
+    /// Returns the neighbors that the last step did not forward a request to, with that request.
+    pub fn skipped(&self) -> &[(RequestId, Missing)] {
+        &self.skipped
     }
 
     fn receive(&mut self, from: NodeId, message: Message, out: &mut Outbox<Self>) {

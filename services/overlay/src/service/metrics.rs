@@ -6,7 +6,7 @@ use std::time::Duration;
 use chassis::telemetry::lost_messages;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Meter};
-use overlay_protocol::{Totals, View};
+use overlay_protocol::{Reason, Report, Totals, View};
 use proto::ensemble::overlay::v1 as pb;
 
 use super::wire::micros;
@@ -17,7 +17,7 @@ pub(crate) struct Metrics {
     active: Gauge<u64>,
     queue_depth: Gauge<u64>,
     queue_wait: Gauge<f64>,
-    alive: Gauge<u64>,
+    partial: Counter<u64>,
     requests: Counter<u64>,
     lost: Counter<u64>,
     /// The count of each outcome that was already added to `requests`.
@@ -29,12 +29,15 @@ impl Metrics {
         let gauge = |name, about| meter.u64_gauge(name).with_description(about).build();
         let counter = |name, about| meter.u64_counter(name).with_description(about).build();
         let queue_wait = meter.f64_gauge("ensemble.overlay.queue.wait").with_unit("s");
-        let alive = "1 if the neighbor's heartbeats are arriving, else 0.";
+        let partial = "Responses to clients in which a process was missing.";
+        let partial = counter("ensemble.overlay.partial_responses", partial);
+        // Prometheus can't compute a rate from a series that appears with its first increment.
+        partial.add(0, &[]);
         Self {
             active: gauge("ensemble.overlay.active", "Active requests."),
             queue_depth: gauge("ensemble.overlay.queue.depth", "Queued requests."),
             queue_wait: queue_wait.with_description("Age of the oldest queued request.").build(),
-            alive: gauge("ensemble.overlay.neighbor.alive", alive),
+            partial,
             requests: counter("ensemble.overlay.requests", "Requests by outcome."),
             lost: lost_messages(meter),
             counted: Mutex::default(),
@@ -46,14 +49,18 @@ impl Metrics {
         self.active.record(view.active as u64, &[]);
         self.queue_depth.record(view.queued as u64, &[]);
         self.queue_wait.record(view.oldest_wait.as_secs_f64(), &[]);
-        for (name, alive) in &view.neighbors {
-            self.alive.record(u64::from(*alive), &[KeyValue::new("peer", name.clone())]);
-        }
         let mut counted = self.counted.lock().expect("no holder panics");
         for ((outcome, count), before) in outcomes(view.totals).into_iter().zip(&mut *counted) {
             self.requests.add(count.saturating_sub(*before), &[KeyValue::new("outcome", outcome)]);
             // Of two views that are read at once, the older one may come last.
             *before = count.max(*before);
+        }
+    }
+
+    /// Counts a response to a client, if it lacks a process that the client didn't exclude.
+    pub(crate) fn count_response(&self, report: &Report) {
+        if report.missing.iter().any(|missing| missing.reason != Reason::Visited) {
+            self.partial.add(1, &[]);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests that requests are traced, and that the processes work without a collector.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
@@ -31,10 +32,19 @@ async fn each_request_is_one_trace_of_all_processes_even_if_it_is_queued() {
         visits.sort();
         let is_complete = |spans: &[_]| {
             let has_root = !children_named(spans, &root, FORWARD).is_empty();
-            (has_root && hops(spans, "Request") == visits).then_some(())
+            let has_hop = |hop: &(String, String)| {
+                hops(spans, &format!("Forward to {}", hop.1)).contains(hop)
+            };
+            (has_root && visits.iter().all(has_hop)).then_some(())
         };
         let (_, spans) = collector.until(&trace, is_complete).await;
-        assert_eq!(spans.len(), 1 + 2 * visits.len(), "{spans:#?}");
+        let nodes_with = |name| {
+            let spans = spans.iter().filter(|span| span.name == name);
+            BTreeSet::from_iter(spans.map(|span| span.node()))
+        };
+        assert_eq!(nodes_with("queue"), ["A"].into());
+        assert_eq!(nodes_with("work"), ["C", "D", "F"].into());
+        assert_eq!(spans.len(), 5 + 2 * visits.len(), "{spans:#?}");
         assert!(spans.iter().all(|span| span.error.is_none()), "{spans:#?}");
     };
     tokio::join!(request(1), request(2), request(3), request(4));

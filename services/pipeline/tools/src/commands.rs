@@ -136,7 +136,7 @@ async fn probe(session: &Session, registry: &Client) -> Result<(), Failure> {
     // `--endpoints` does not say which addresses belong to workers.
     if !has_endpoints(session) {
         let address = session.reported_address("pipeline-worker", "port").await?;
-        let worker = Server { address, accepts_context: true };
+        let worker = Server::new(address, true);
         let square = master::assign(&worker, &BigInt::from(2), session.deadline()).await;
         square.context(worker.address)?;
     }
@@ -162,10 +162,10 @@ async fn server(
                 .remedy("remove one of them")
                 .code(2))
         }
-        Some(address) => Ok(Server { address, accepts_context: false }),
+        Some(address) => Ok(Server::new(address, false)),
         None => {
             let address = session.other_address(role, field).await?;
-            Ok(Server { address, accepts_context: session.endpoint()?.is_none() })
+            Ok(Server::new(address, session.endpoint()?.is_none()))
         }
     }
 }

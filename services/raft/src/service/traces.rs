@@ -14,15 +14,17 @@ impl TraceRules<Raft> for Service {
     fn hop(_: &Raft, message: &Message) -> Option<Hop> {
         Some(match message {
             Message::AppendEntries(request) => {
-                Hop::message("AppendEntries").carrying(indexes(&request.entries))
+                let hop = Hop::message("AppendEntries").broadcast();
+                let entries = &request.entries;
+                if entries.is_empty() { hop.idle() } else { hop.carrying(indexes(entries)) }
             }
-            Message::AppendEntriesResponse(_) => Hop::message("AppendEntriesResponse").last(),
+            Message::AppendEntriesResponse(_) => Hop::ack("AppendEntriesResponse"),
             Message::Propose(..) => Hop::message("Propose").first(),
-            Message::ProposeRejected(..) => Hop::message("ProposeRejected").last(),
+            Message::ProposeRejected(..) => Hop::ack("ProposeRejected"),
             Message::ReadIndex(_) => Hop::message("ReadIndex").first(),
-            Message::ReadIndexResponse(..) => Hop::message("ReadIndexResponse").last(),
+            Message::ReadIndexResponse(..) => Hop::ack("ReadIndexResponse"),
             Message::ConfChange(..) => Hop::message("ConfChange").first(),
-            Message::ConfChangeResponse(..) => Hop::message("ConfChangeResponse").last(),
+            Message::ConfChangeResponse(..) => Hop::ack("ConfChangeResponse"),
             Message::RequestVote(_)
             | Message::RequestVoteResponse(_)
             | Message::InstallSnapshot(_)

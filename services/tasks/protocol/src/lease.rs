@@ -85,6 +85,11 @@ impl Lease {
         self.heartbeats
     }
 
+    /// When a heartbeat was sent, if it's still unanswered.
+    pub fn sent_at(&self, heartbeat: u64) -> Option<Duration> {
+        self.pending.get(&heartbeat).copied()
+    }
+
     /// Records that a message has arrived from the master.
     pub fn on_message(&mut self, now: Duration) {
         self.last_heard = now;

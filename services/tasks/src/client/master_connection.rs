@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::client::channel::{Channel, Connector, Progress, reason};
-use chassis::telemetry::Span;
+use chassis::telemetry::{Span, read_instance, write_instance};
 use chassis::{Flow, NetworkFaults, Traffic};
 use proto::compat::core as compat;
 use proto::compat::core::node_service_client::NodeServiceClient;
@@ -21,6 +21,7 @@ use crate::access::TokenSource;
 use crate::network::transmit_each;
 use crate::task::{Assignment, AttemptId};
 
+const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 /// The maximum number of messages that wait to be sent.
 const OUTGOING_LIMIT: usize = 4;
 /// Go's gRPC servers close a connection that pings more than once every five minutes.
@@ -51,7 +52,13 @@ type Messages<T> = Pin<Box<dyn Stream<Item = anyhow::Result<T>> + Send>>;
 /// A worker's connection to a master.
 pub(crate) enum MasterConnection {
     /// A master with `WorkerService`.
-    Native(mpsc::Sender<pb::WorkRequest>, Messages<Incoming>, Progress),
+    Native {
+        sender: mpsc::Sender<pb::WorkRequest>,
+        messages: Messages<Incoming>,
+        progress: Progress,
+        /// Its `service.instance.id`, if it has sent one.
+        instance: Option<String>,
+    },
     /// A master built from the original spec (`docs/origin.md`), which only sends command lines.
     Legacy(Messages<String>),
 }
@@ -61,11 +68,11 @@ pub(crate) async fn connect(
     connector: &Connector,
     address: &str,
     token: &TokenSource,
+    own_instance: &str,
     network: &NetworkFaults,
     traffic: &Traffic,
-    deadline: Duration,
 ) -> anyhow::Result<MasterConnection> {
-    let mut channel = connector.connect(address, deadline).await?;
+    let mut channel = connector.connect(address, CONNECT_DEADLINE).await?;
     let progress = channel.track_progress(Duration::MAX);
     let token = token.read()?;
     let token = token.as_deref();
@@ -78,7 +85,8 @@ pub(crate) async fn connect(
     });
     let mut client = WorkerServiceClient::new(channel);
     client = client.max_decoding_message_size(MESSAGE_LIMIT);
-    let request = authorized(Request::new(outgoing), token)?;
+    let mut request = authorized(Request::new(outgoing), token)?;
+    write_instance(request.metadata_mut(), own_instance);
     let working = async {
         network.transmit(Flow::Outgoing).await;
         let response = client.work(request).await;
@@ -86,16 +94,22 @@ pub(crate) async fn connect(
         response
     };
     let stream_error = |status: Status| anyhow::anyhow!("{}", reason(&status));
-    match tokio::time::timeout(deadline, working).await.context("the master did not respond")? {
+    let response = tokio::time::timeout(CONNECT_DEADLINE, working).await;
+    match response.context("the master did not respond")? {
         Ok(messages) => {
+            let instance = read_instance(messages.metadata());
             let messages = transmit_each(messages.into_inner(), network, Flow::Incoming);
             let messages =
                 messages.map(move |message| read_message(message.map_err(stream_error)?));
-            Ok(MasterConnection::Native(sender, Box::pin(messages), progress))
+            let messages = Box::pin(messages);
+            Ok(MasterConnection::Native { sender, messages, progress, instance })
         }
         Err(status) if status.code() == Code::Unimplemented => {
-            let channel =
-                connector.connect_with_ping_interval(address, deadline, LEGACY_PING_INTERVAL);
+            let channel = connector.connect_with_ping_interval(
+                address,
+                CONNECT_DEADLINE,
+                LEGACY_PING_INTERVAL,
+            );
             let request = Request::new(compat::Request { action: "worker".into() });
             let commands = legacy_commands(channel.await?, authorized(request, token)?);
             Ok(MasterConnection::Legacy(commands))

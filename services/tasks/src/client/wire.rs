@@ -283,6 +283,7 @@ pub(crate) fn read_heartbeat(heartbeat: pb::Heartbeat) -> Heartbeat {
     Heartbeat {
         session: heartbeat.session,
         worker: heartbeat.name,
+        instance: None,
         labels: heartbeat.labels.into_iter().collect(),
         slots: heartbeat.slots,
         is_legacy: false,

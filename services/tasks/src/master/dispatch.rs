@@ -41,7 +41,9 @@ pub struct WorkerView {
 /// A connected worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
-    worker: Arc<str>,
+    pub(super) worker: Arc<str>,
+    /// The worker's `service.instance.id`, or else its name.
+    pub(super) instance: Arc<str>,
     labels: Arc<Labels>,
     /// It is a legacy worker: see `service/compat.rs`.
     is_legacy: bool,
@@ -66,6 +68,7 @@ impl Session {
         labels.insert(WORKER_LABEL.into(), heartbeat.worker.clone());
         Self {
             worker: (&*heartbeat.worker).into(),
+            instance: heartbeat.instance.as_deref().unwrap_or(&heartbeat.worker).into(),
             labels: labels.into(),
             is_legacy: heartbeat.is_legacy,
             slots: heartbeat.slots as usize,
@@ -176,9 +179,8 @@ impl Sessions {
         }
     }
 
-    /// Each session with the name of its worker.
-    pub(super) fn names(&self) -> impl Iterator<Item = (String, String)> {
-        self.connected.iter().map(|(id, session)| (id.to_string(), session.worker.to_string()))
+    pub(super) fn is_connected(&self, session: &str) -> bool {
+        self.connected.contains_key(session)
     }
 
     pub(super) fn list(&self) -> Vec<WorkerView> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use chassis::telemetry::Span;
 use const_format::formatcp;
-use sqlx::any::AnyRow;
 use sqlx::{FromRow as _, Row as _};
 use tasks_protocol::Semantics;
 
@@ -18,7 +17,7 @@ use crate::database::state::{LOST, READY, RUNNING, SUCCEEDED, WAITING};
 use crate::task::{
     Assignment, AttemptId, AttemptResult, Chunk, Labels, Report, ReportKind, SENT, State,
 };
-use crate::traces::{Period, PeriodKind};
+use crate::traces::{Loss, Period, PeriodKind};
 
 /// A task fails after losing this many workers, because it may be what is killing them.
 const MAX_LOST_WORKERS: i64 = 20;
@@ -31,6 +30,8 @@ pub(crate) struct Heartbeat {
     /// Identifies the worker while its lease lasts. After that, the worker starts a new session.
     pub(crate) session: String,
     pub(crate) worker: String,
+    /// The worker's `service.instance.id`, if it has sent one.
+    pub(crate) instance: Option<String>,
     pub(crate) labels: Labels,
     pub(crate) slots: u32,
     /// It is a legacy worker: see `service/compat.rs`.
@@ -201,15 +202,9 @@ impl Transaction<'_> {
         let worker = sql!("DELETE FROM workers WHERE session = $1 RETURNING name", session);
         let worker = self.fetch_first(worker).await?;
         self.effects.push(Effect::SessionEnded(session.to_owned()));
-        let select = formatcp!(
-            "SELECT id, attempt, worker, started_at, traceparent FROM tasks
-             WHERE session = $1 AND state = {RUNNING}"
-        );
         let result = AttemptResult { reason: reason.to_owned(), ..AttemptResult::default() };
-        for row in self.fetch(sql!(select, session)).await? {
-            let attempt_id = read_attempt_id(&row);
+        for attempt_id in self.trace_loss(session, Loss::Attempt(reason.to_owned())).await? {
             self.interrupt(session, attempt_id, &result).await?;
-            self.note_lost_attempt(&row, reason);
         }
         match worker {
             Some(worker) => self.cancel_orphaned_subtasks(&worker.get::<String, _>("name")).await,
@@ -217,15 +212,24 @@ impl Transaction<'_> {
         }
     }
 
-    /// Notes that the attempt in this row has ended without a result, if its task is traced.
-    fn note_lost_attempt(&mut self, row: &AnyRow, reason: &str) {
-        let parent = Span::from_text(&row.get::<String, _>("traceparent"));
-        if parent.is_sampled() {
-            let kind = PeriodKind::Lost { worker: row.get("worker"), reason: reason.to_owned() };
-            let duration_ms = self.now - row.get::<i64, _>("started_at");
-            let period = Period { kind, parent, attempt_id: read_attempt_id(row), duration_ms };
-            self.effects.push(Effect::PeriodEnded(period.into()));
+    /// Returns a session's running attempts, and adds a failed span to those that are traced.
+    pub(crate) async fn trace_loss(&mut self, session: &str, loss: Loss) -> Result<Vec<AttemptId>> {
+        let select = formatcp!(
+            "SELECT id, attempt, worker, started_at, traceparent FROM tasks
+             WHERE session = $1 AND state = {RUNNING}"
+        );
+        let running = self.fetch(sql!(select, session)).await?;
+        for row in &running {
+            let parent = Span::from_text(&row.get::<String, _>("traceparent"));
+            if parent.is_sampled() {
+                let worker = row.get("worker");
+                let kind = PeriodKind::Lost { session: session.into(), worker, loss: loss.clone() };
+                let duration_ms = self.now - row.get::<i64, _>("started_at");
+                let period = Period { kind, parent, attempt_id: read_attempt_id(row), duration_ms };
+                self.effects.push(Effect::PeriodEnded(period.into()));
+            }
         }
+        Ok(running.iter().map(read_attempt_id).collect())
     }
 
     /// Stores the reports of a session, except those of attempts that it no longer has.

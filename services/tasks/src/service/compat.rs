@@ -56,7 +56,7 @@ impl Service {
                     if let WorkerMessage::Assign(tasks) = message {
                         for Assignment { attempt_id, mut spec, parent_span } in tasks {
                             // The trace ends here, because the message has no field for it.
-                            let _span = traces::send(&parent_span, attempt_id);
+                            let _span = traces::send(&parent_span, attempt_id, None);
                             spec.env.retain(|name, _| !SCHEDULE_VARIABLES.contains(&&**name));
                             self.send(session, commands, attempt_id, &spec).await?;
                         }

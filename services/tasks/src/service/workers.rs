@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chassis::Flow;
 use chassis::status::{Parsed, field_error};
-use chassis::telemetry::Span;
+use chassis::telemetry::{Span, read_instance, write_instance};
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::worker_service_server::WorkerService;
 use tokio_stream::wrappers::ReceiverStream;
@@ -31,6 +31,8 @@ struct Connection {
     service: Service,
     number: u64,
     outbox: Outbox,
+    /// The worker's `service.instance.id`, if it has sent one.
+    instance: Option<String>,
     /// The worker's session, and the number of slots in its last heartbeat.
     session: Option<(String, u32)>,
 }
@@ -44,7 +46,8 @@ impl Connection {
             let message = tokio::select! {
                 message = messages.next() => message,
                 () = shutdown.requested() => {
-                    return Err(Status::unavailable("this master is shutting down; reconnect"));
+                    // UNAVAILABLE would count a normal stop as an error of this server.
+                    return Err(Status::aborted("this master is shutting down; reconnect"));
                 }
             };
             let Some(message) = message.transpose()? else { return Ok(()) };
@@ -79,7 +82,8 @@ impl Connection {
     }
 
     async fn renew(&mut self, heartbeat: pb::Heartbeat) -> Result<()> {
-        let heartbeat = wire::read_heartbeat(heartbeat);
+        let mut heartbeat = wire::read_heartbeat(heartbeat);
+        heartbeat.instance.clone_from(&self.instance);
         check_name("name", &heartbeat.worker)?;
         check_labels("labels", &heartbeat.labels)?;
         for session in heartbeat.ended_sessions.iter().chain([&heartbeat.session]) {
@@ -117,10 +121,12 @@ impl WorkerService for Service {
         let (outbox, outgoing) = Outbox::new(OUTBOX_LIMIT);
         let number = CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         let service = self.clone();
+        let instance = read_instance(request.metadata());
+        let recipient = instance.clone();
         let messages = request.into_inner();
         tokio::spawn(async move {
             let sender = outbox.messages.clone();
-            let mut connection = Connection { service, number, outbox, session: None };
+            let mut connection = Connection { service, number, outbox, instance, session: None };
             let served = tokio::select! {
                 served = connection.serve(messages) => served,
                 () = sender.closed() => Ok(()),
@@ -135,18 +141,24 @@ impl WorkerService for Service {
         let sent = self.traffic.to("workers");
         let outgoing = ReceiverStream::new(outgoing).map(move |message| {
             sent.count();
-            write_message(message)
+            write_message(message, recipient.as_deref())
         });
-        Ok(Response::new(Box::pin(transmit_each(outgoing, &self.network, Flow::Outgoing))))
+        let outgoing = transmit_each(outgoing, &self.network, Flow::Outgoing);
+        let mut response = Response::<Self::WorkStream>::new(Box::pin(outgoing));
+        write_instance(response.metadata_mut(), &self.instance);
+        Ok(response)
     }
 }
 
-fn write_message(message: WorkerMessage) -> Result<pb::WorkResponse, Status> {
+fn write_message(
+    message: WorkerMessage,
+    recipient: Option<&str>,
+) -> Result<pb::WorkResponse, Status> {
     let mut response = pb::WorkResponse::default();
     let assignment = |Assignment { attempt_id, spec, parent_span }| pb::Assignment {
         attempt_id: Some(wire::write_attempt_id(attempt_id)),
         spec: Some(wire::write_spec(spec)),
-        traceparent: Span::of(&traces::send(&parent_span, attempt_id))
+        traceparent: Span::of(&traces::send(&parent_span, attempt_id, recipient))
             .with_baggage_of(&parent_span)
             .to_text()
             .unwrap_or_default(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use chassis::telemetry::Span;
+use chassis::telemetry::{Requests, Span};
 use shim::{Cause, CommandExit, Launch, Output};
 use tasks_protocol::Semantics;
 use tokio::sync::{mpsc, watch};
@@ -57,6 +57,7 @@ pub(super) struct Runner {
     pub(super) shims: ShimPool,
     pub(super) lease_end: watch::Receiver<u64>,
     pub(super) reporter: mpsc::Sender<Report>,
+    pub(super) requests: Requests,
 }
 
 impl Runner {
@@ -68,6 +69,7 @@ impl Runner {
         stop_mode: watch::Receiver<StopMode>,
     ) {
         let span = Span::current();
+        let request = self.requests.start(traces::ATTEMPT_METHOD);
         let mut variables = vec![
             ("TASK_ID", attempt_id.task.to_string()),
             ("TASK_ATTEMPT", attempt_id.attempt.to_string()),
@@ -88,7 +90,7 @@ impl Runner {
                 (AttemptResult { reason: format!("{reason:#}"), ..AttemptResult::default() }, false)
             }
         };
-        traces::set_result(&span, &result, has_timed_out);
+        traces::record_result(&span, request, &result, has_timed_out);
         self.report(attempt_id, ReportKind::Finished(result)).await;
     }
 

@@ -88,8 +88,10 @@ async fn failure_and_recovery_of_a_schedule_reach_a_command_the_log_and_the_metr
         wait::until(master, read).await;
     }
     assert_eq!(master.log().matches("a task has ended").count(), 2);
-    let expected =
-        r#"ensemble_tasks_schedule_failures_total{schedule="backup",otel_scope_name="ensemble"} 1"#;
+    let expected = concat!(
+        "ensemble_tasks_schedule_failures_total",
+        r#"{schedule="backup",otel_scope_name="ensemble.wide"} 1"#
+    );
     let metrics = || http::request(&cluster.addresses[0], "GET", "/metrics", None).unwrap().1;
     wait::until(master, async || metrics().contains(expected).then_some(())).await;
     // A series that outlived its schedule would keep an alert firing.

@@ -1,20 +1,22 @@
-//! Tests a task's trace as a collector receives it.
+//! Tests a task's trace as a collector receives it, and the metrics that point at a fault.
 
 use chassis::telemetry::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use tasks::schedule::Schedule;
 use tasks::task::{Spec, State, Target};
 use testing::collector::{Collector, ReceivedSpan, children_named};
-use testing::http;
+use testing::http::{self, until_reported};
+use testing::process::{Signal, free_address};
+use testing::wait::until_ok;
 
-use crate::cluster::{JobRunner, shell_command};
+use crate::cluster::{JobRunner, SHORT_LEASE, shell_command};
+use crate::postgres::Postgres;
 use crate::rest::{JSON, send};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CALLER: &str = "b7ad6b7169203331";
 const SUBMIT: &str = "ensemble.tasks.v1.TaskService/Submit";
 const WAIT: &str = "wait in queue";
-const ASSIGNMENT: &str = "Assignment";
 const ATTEMPT: &str = "ensemble.tasks.attempt";
 
 fn start(workers: usize) -> (Collector, JobRunner) {
@@ -55,8 +57,8 @@ async fn attempt(collector: &Collector, submit: &ReceivedSpan, number: u32) -> R
         };
         of_attempt(WAIT).next()?;
         // A master may repeat an assignment, which the worker then ignores.
-        of_attempt(ASSIGNMENT).find_map(|send| {
-            let process = children_named(spans, &send.id, ASSIGNMENT).pop()?;
+        of_attempt("send tasks").find_map(|send| {
+            let process = children_named(spans, &send.id, "process tasks").pop()?;
             Some((send.clone(), process.clone()))
         })
     };
@@ -80,6 +82,7 @@ async fn trace_has_the_wait_and_the_result_of_each_attempt() {
         assert_eq!(failed.attributes["process.exit.code"], exit_code);
         assert_eq!(failed.attributes["error.type"], error);
         assert!(failed.error.is_some());
+        assert_eq!(http::served_requests(cluster.workers.address(0), "Attempt", error), 1);
     }
     let last = attempt(&collector, &root, 3).await;
     assert_eq!((&*last.attributes["process.exit.code"], &last.error), ("0", &None));
@@ -103,13 +106,16 @@ async fn trace_continues_after_the_master_and_the_worker_have_crashed() {
     let id = submit(&cluster, shell_command("[ $TASK_ATTEMPT != 1 ] || sleep 600")).await;
     let root = child(&collector, TRACE, CALLER, SUBMIT).await;
     cluster.masters.run(0);
-    cluster.workers.run(0);
+    cluster.workers.run_with(0, &[("ENSEMBLE_INSTANCE", "w")]);
     cluster.until(id, |task| task.state == State::Running).await;
+    cluster.workers.kill(0);
+    let missing = child(&collector, TRACE, &root.id, "lost contact").await;
+    assert_eq!(missing.attributes["ensemble.peer.instance"], "w");
     cluster.workers.run(0);
 
     let lost = child(&collector, TRACE, &root.id, "lost attempt").await;
     assert_eq!(lost.attributes[ATTEMPT], "1");
-    assert_eq!(lost.error.as_deref(), Some("its worker stopped"));
+    assert_eq!(lost.error.as_deref(), Some("the task has no result from w: its worker stopped"));
     assert_eq!(attempt(&collector, &root, 2).await.error, None);
 }
 
@@ -172,4 +178,41 @@ async fn scheduled_run_starts_a_trace_that_its_subtasks_join() {
     let root = cluster.masters.until(find).await;
     assert_eq!((&*root.parent, &*root.attributes["ensemble.tasks.schedule"]), ("", "tick"));
     attempt(&collector, &root, 1).await;
+}
+
+#[tokio::test]
+async fn peers_are_unreachable_while_paused_but_not_after_leaving() {
+    let mut cluster = JobRunner::start(0, &[SHORT_LEASE, ("ENSEMBLE_INSTANCE", "m")]);
+    cluster.workers.run_with(0, &[("ENSEMBLE_INSTANCE", "w")]);
+    let JobRunner { masters, workers, .. } = &cluster;
+    for (observer, paused, peer) in [(workers, masters, "m"), (masters, workers, "w")] {
+        until_reported(observer.address(0), peer, Some("1")).await;
+        paused.signal_all(Signal::STOP);
+        if peer == "w" {
+            // The report outlasts the lease.
+            cluster.until_workers(0).await;
+        }
+        until_reported(observer.address(0), peer, Some("0")).await;
+        paused.signal_all(Signal::CONT);
+        until_reported(observer.address(0), peer, Some("1")).await;
+    }
+    workers.signal_all(Signal::TERM);
+    until_reported(masters.address(0), "w", None).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
+async fn worker_and_its_former_master_stop_reporting_each_other() {
+    let postgres = Postgres::start(&free_address()).await.unwrap();
+    let mut cluster = JobRunner::start_all(2, 0, &[("TASKS_DATABASE", &postgres.url())]);
+    cluster.masters.run_with(0, &[("ENSEMBLE_INSTANCE", "m")]);
+    let former = cluster.masters.address(0);
+    until_ok(async || http::request(former, "GET", "/health", None)).await;
+    cluster.workers.run_with(0, &[("ENSEMBLE_INSTANCE", "w")]);
+    until_reported(former, "w", Some("1")).await;
+    cluster.masters[0].signal(Signal::STOP);
+    until_reported(cluster.masters.address(1), "w", Some("1")).await;
+    cluster.masters[0].signal(Signal::CONT);
+    until_reported(former, "w", None).await;
+    until_reported(cluster.workers.address(0), "m", None).await;
 }

@@ -14,11 +14,11 @@ impl TraceRules<TokenRing> for Service {
         Some(match message {
             Message::TokenRequest(_) => Hop::message("TokenRequest"),
             Message::Token(_) | Message::PlainToken(_) => Hop::message("Token"),
-            Message::Taken => Hop::message("Taken").last(),
+            Message::Taken => Hop::ack("Taken"),
             // Every node that waits for the lock responds to an announcement with its own request.
-            Message::Announce(_) => Hop::message("Announce").last(),
-            Message::LeaseRequest(_) => Hop::message("LeaseRequest"),
-            Message::Ack(_) => Hop::message("Ack").last(),
+            Message::Announce(_) => Hop::message("Announce").broadcast().last(),
+            Message::LeaseRequest(_) => Hop::message("LeaseRequest").broadcast(),
+            Message::Ack(_) => Hop::ack("Ack"),
             Message::Relay(..)
             | Message::VoteRequest(_)
             | Message::Vote(_)

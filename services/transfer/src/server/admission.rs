@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, TryRecvError};
@@ -104,7 +104,16 @@ impl Server {
 
     fn reject(&mut self, incoming: &Incoming, error: &io::Error) {
         self.view.rejected += 1;
-        let status = if incoming.is_authenticated { "ABORTED" } else { "UNAUTHENTICATED" };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "there are dozens of kinds")]
+        let status = match error.kind() {
+            _ if !incoming.is_authenticated => "UNAUTHENTICATED",
+            ErrorKind::NotFound => "NOT_FOUND",
+            ErrorKind::ResourceBusy => "UNAVAILABLE",
+            ErrorKind::FileTooLarge => "RESOURCE_EXHAUSTED",
+            // Our own checks of the request return `Other`, which the operating system never does.
+            ErrorKind::Other | ErrorKind::InvalidFilename => "INVALID_ARGUMENT",
+            _ => "INTERNAL",
+        };
         self.measure(incoming).fail(status, error);
         let message = &incoming.packet.message;
         let peer = incoming.peer.address;
@@ -140,7 +149,7 @@ impl Server {
             Action::Get { name } => match self.root.find(name)? {
                 (_, None) => {
                     let reason = "no such file; run `ensemble transfer list` to see the files";
-                    return Err(io::Error::other(reason));
+                    return Err(io::Error::new(ErrorKind::NotFound, reason));
                 }
                 (path, Some(found)) if found.is_dir() => {
                     self.start_listing(incoming, path, attributes(&found));
@@ -238,9 +247,8 @@ impl Server {
         };
         let Some((.., local_id)) = self.endpoint.connections.iter_mut().filter_map(rank).max()
         else {
-            return Err(io::Error::other(format!(
-                "the server is full (TRANSFER_SESSIONS={limit}); try again later"
-            )));
+            let reason = format!("the server is full (TRANSFER_SESSIONS={limit}); try again later");
+            return Err(io::Error::new(ErrorKind::ResourceBusy, reason));
         };
         self.remove(local_id);
         Ok(())
@@ -271,7 +279,7 @@ impl Server {
             let reason = format!(
                 "the upload needs {size} bytes, but the server's disk only has room for {room}"
             );
-            return Err(io::Error::other(reason));
+            return Err(io::Error::new(ErrorKind::FileTooLarge, reason));
         }
         Ok(())
     }

@@ -20,9 +20,17 @@ pub const NODE: &str = "ensemble.node";
 pub const MISSING: &str = "ensemble.missing";
 /// Attribute: the name of the node to which a message goes.
 pub const PEER: &str = "ensemble.peer";
+/// Attribute: the `service.instance.id` of the process to which a message goes.
+pub const PEER_INSTANCE: &str = "ensemble.peer.instance";
 /// Root span attribute: how many requests the process left untraced since its previous root span.
 pub const SKIPPED: &str = "ensemble.sampling.skipped";
 /// Gauge: the numbers that a process without a protocol shows to observers, by their `field`.
 pub const VIEW: &str = "ensemble.view";
+/// Gauge: 1 if this process can reach the `peer`, and 0 if it can't.
+pub const PEER_REACHABLE: &str = "ensemble.peer.reachable";
+/// Gauge: the latest round trip to a reachable `peer`.
+pub const PEER_ROUND_TRIP: &str = "ensemble.peer.round_trip_seconds";
+/// Gauge: 1 while this process's disk does not respond.
+pub const DISK_STALLED: &str = "ensemble.disk.stalled";
 /// Counter: messages dropped because the link to a peer was full.
 pub const LINK_LOST: &str = "ensemble.link.lost";

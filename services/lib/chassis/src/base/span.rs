@@ -10,6 +10,7 @@ mod propagation;
 
 use std::borrow::Cow;
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::SystemTime;
 
@@ -34,9 +35,12 @@ const NO_TRACE: TraceId = TraceId::from_bytes(1_u128.to_be_bytes());
 pub(crate) static TRACER: OnceLock<BoxedTracer> = OnceLock::new();
 /// The name of this process within its system, once it is known.
 pub(crate) static NODE: OnceLock<Arc<str>> = OnceLock::new();
+/// How many spans this process has started, which the sampler charges to its budget.
+pub(crate) static SPAN_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// Starts a span that carries the name of this process.
 fn start_with(tracer: &BoxedTracer, builder: SpanBuilder, parent: &Context) -> BoxedSpan {
+    SPAN_COUNT.fetch_add(1, Ordering::Relaxed);
     let mut span = tracer.build_with_context(builder, parent);
     if let Some(node) = NODE.get() {
         span.set_attribute(KeyValue::new(names::NODE, node.clone()));
@@ -141,16 +145,16 @@ impl Span {
     #[must_use]
     pub(crate) fn message_child(&self, name: &'static str, kind: SpanKind) -> Self {
         let span = self.child(name, kind.clone());
-        span.set_messaging(kind);
+        span.set_messaging(kind, name);
         span
     }
 
     /// Records that this span sends a message to one of our processes, if `kind` is `Producer`, or
-    /// else that it processes one.
-    pub fn set_messaging(&self, kind: SpanKind) {
+    /// else that it processes one. By convention, the span's name starts with `operation_name`.
+    pub fn set_messaging(&self, kind: SpanKind, operation_name: &'static str) {
         let operation = if kind == SpanKind::Producer { "send" } else { "process" };
         self.set_attribute(names::MESSAGING_SYSTEM, "ensemble");
-        self.set_attribute(names::MESSAGING_OPERATION_NAME, operation);
+        self.set_attribute(names::MESSAGING_OPERATION_NAME, operation_name);
         self.set_attribute(names::MESSAGING_OPERATION_TYPE, operation);
     }
 
@@ -226,6 +230,10 @@ impl Span {
         context.is_sampled().then(|| (context.trace_id(), context.span_id()))
     }
 
+    pub(crate) fn rename(&self, name: String) {
+        self.0.span().update_name(name);
+    }
+
     /// Sets an attribute.
     pub fn set_attribute(&self, name: impl Into<Key>, value: impl Into<Value>) {
         self.0.span().set_attribute(KeyValue::new(name, value));
@@ -241,7 +249,7 @@ impl Span {
     }
 
     /// Ends the span at an earlier time, instead of when its last clone is dropped.
-    pub(crate) fn end_at(&self, time: SystemTime) {
+    pub fn end_at(&self, time: SystemTime) {
         self.0.span().end_with_timestamp(time);
     }
 

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 use http::Uri;
@@ -33,10 +33,10 @@ use tower::Service;
 
 use self::address::address_of;
 pub use self::address::{check_address, is_address, is_loopback, needs_tls};
+pub use self::client_span::record_failed_connect;
 use self::error::connect_error;
 pub use self::error::{TransportError, connect_remedy, describe, reason, transport_error};
-pub use self::progress::Progress;
-pub(crate) use self::progress::TIME_PER_BYTE;
+pub use self::progress::{Progress, TIME_PER_BYTE};
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;
@@ -136,11 +136,14 @@ impl Connector {
     ) -> anyhow::Result<Channel> {
         let endpoint =
             endpoint(address)?.connect_timeout(deadline).http2_keep_alive_interval(interval);
-        match tokio::time::timeout(deadline, self.open(endpoint)).await {
-            Ok(Ok(transport)) => Ok(Channel::new(transport, address)),
-            Ok(Err(error)) => Err(connect_error(address, deadline, &error)),
-            Err(elapsed) => Err(connect_error(address, deadline, &io::Error::from(elapsed))),
-        }
+        let started = SystemTime::now();
+        let error = match tokio::time::timeout(deadline, self.open(endpoint)).await {
+            Ok(Ok(transport)) => return Ok(Channel::new(transport, address)),
+            Ok(Err(error)) => connect_error(address, deadline, &error),
+            Err(elapsed) => connect_error(address, deadline, &io::Error::from(elapsed)),
+        };
+        record_failed_connect(address, started, error.to_string());
+        Err(error)
     }
 
     /// Every crate that awaits an `async fn` compiles its body again. This future is boxed, because
@@ -226,7 +229,7 @@ impl Channel {
         }
         let span = client_span::start(&parent, request.uri().path(), &self.address);
         inject_context(&span, request.headers_mut());
-        Box::pin(client_span::follow(span, self.transport.call(request)))
+        Box::pin(client_span::follow(span, self.address.clone(), self.transport.call(request)))
     }
 
     pub(crate) fn into_inner(self) -> transport::Channel {

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
+use opentelemetry::metrics::Meter;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
@@ -19,8 +20,10 @@ use crate::client::health::{TRANSFER_WAIT_KEY, WAITING_KEY};
 use crate::driver::faults::InjectedFaults;
 use crate::driver::link_margin::LinkMargin;
 use crate::telemetry::events::Events;
+use crate::telemetry::{names, observe};
 
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const STALLED_DISK: &str = "waits for its disk, which does not respond; check the disk";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// In bytes. The text must fit in a header, and it may quote a peer.
 const TEXT_LIMIT: usize = 1_000;
@@ -40,6 +43,14 @@ impl Waiting {
     /// Empty if the process does not wait.
     pub(crate) fn text(&self) -> String {
         self.text.borrow().clone()
+    }
+
+    /// Reports a stalled disk as a metric. Peers can't, because the process still answers pings.
+    pub(crate) fn export(&self, meter: &Meter) {
+        let text = self.text.clone();
+        observe(meter, names::DISK_STALLED, "1 while the disk does not respond.", move |gauge| {
+            gauge.observe(f64::from(text.borrow().starts_with(STALLED_DISK)), &[]);
+        });
     }
 
     /// Lets health checks tell clients when their requests are waiting for a slow link.
@@ -83,9 +94,7 @@ impl Waiting {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
             let text = match &explain {
-                _ if before.is_some() && before == disk_progress => {
-                    Ok(Some("waits for its disk, which does not respond; check the disk".into()))
-                }
+                _ if before.is_some() && before == disk_progress => Ok(Some(STALLED_DISK.into())),
                 Some(explain) => timeout(INTERVAL, explain()).await,
                 None => Ok(None),
             };

@@ -16,6 +16,7 @@ use tracing::trace;
 use crate::base::clock::Stopwatch;
 use crate::driver::faults::{Delivery, InjectedFaults};
 use crate::driver::inbox::{InboxReceiver, Item};
+use crate::driver::peer_work::PeerWork;
 use crate::driver::timers::Timers;
 use crate::driver::trace_rules::TraceRules;
 use crate::driver::traces::{Cause, HopSpans, Traces};
@@ -72,6 +73,7 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
     receiver: InboxReceiver<P>,
     faults: InjectedFaults,
 ) -> anyhow::Result<Infallible> {
+    let (requests, destinations) = receiver.telemetry.get().cloned().unzip();
     let driver = Driver {
         node,
         protocol,
@@ -84,7 +86,8 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
         delayed: BTreeMap::new(),
         writes: WriteQueue::default(),
         waiting_causes: VecDeque::new(),
-        traces: Traces::new(),
+        traces: Traces::new(destinations),
+        peer_work: PeerWork::new(requests),
         sequence: 0,
         trace: tracing::enabled!(target: "protocol", tracing::Level::TRACE),
     };
@@ -118,6 +121,7 @@ struct Driver<P: Protocol, H> {
     /// The causes of each effect that waits in `writes`, in the same order.
     waiting_causes: VecDeque<Vec<Cause>>,
     traces: Traces<P, H>,
+    peer_work: PeerWork,
     sequence: u64,
     trace: bool,
 }
@@ -125,7 +129,7 @@ struct Driver<P: Protocol, H> {
 impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     async fn run(
         mut self,
-        InboxReceiver { items: mut inbox, link_margin }: InboxReceiver<P>,
+        InboxReceiver { items: mut inbox, link_margin, .. }: InboxReceiver<P>,
     ) -> anyhow::Result<Infallible> {
         let mut batch = Vec::with_capacity(BATCH_LIMIT);
         self.step(Input::Start, Vec::new());
@@ -230,7 +234,12 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         if self.trace {
             trace!(target: "protocol", "{}", trace_line::input(elapsed, self.node, &input));
         }
-        let step = self.traces.begin_step(&self.protocol, &input, causes);
+        let hop = if let Input::Message(from, message) = &input {
+            H::hop(&self.protocol, message).inspect(|hop| self.peer_work.receive(*from, hop))
+        } else {
+            None
+        };
+        let step = self.traces.begin_step(&self.protocol, &input, hop, causes);
         let _entered = step.span.as_ref().map(Span::enter);
         self.protocol.step(elapsed, input, &mut self.out);
         self.traces.end_step(&self.protocol, &step, self.out.effects());
@@ -242,11 +251,12 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             let is_record = matches!(effect, Effect::Persist(_) | Effect::Write(_));
             match self.writes.push(effect) {
                 Some(effect) => self.perform(effect, reading.running(), &step.causes),
-                None if is_record => (),
+                None if is_record => self.peer_work.wait_for_sync(),
                 None => self.waiting_causes.push_back(step.causes.clone()),
             }
         }
         self.out = out;
+        self.peer_work.end_step();
     }
 
     fn perform(&mut self, effect: Effect<P>, now: Duration, causes: &[Cause]) {
@@ -255,11 +265,14 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             Effect::Disarm(timer) => self.timers.disarm(timer),
             Effect::Notify(notification) => self.handler.notify(notification),
             Effect::Send(to, message) => {
-                // A message that a partition swallows still has its span, like any lost message.
-                let (spans, current) = self.traces.send(&self.protocol, to, &message, causes);
+                let hop = H::hop(&self.protocol, &message);
+                let hop = hop.inspect(|hop| self.peer_work.send(to, hop));
+                let (spans, current) = self.traces.send(to, hop, causes);
                 if self.faults.allows_sending_to(to) {
                     let _entered = current.as_ref().map(Span::enter);
                     self.handler.send(to, message, spans);
+                } else {
+                    self.traces.swallow(to, &spans);
                 }
             }
             Effect::Persist(_) | Effect::Write(_) => unreachable!("the queue keeps all records"),
@@ -270,6 +283,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     fn begin_sync(&mut self) -> Option<DiskSync> {
         let records = self.writes.begin_sync()?;
         self.traces.begin_sync();
+        self.peer_work.begin_sync();
         let mut handler = self.handler.clone();
         Some(Box::pin(async move { handler.persist(records).await }))
     }
@@ -278,6 +292,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         let (effects, writes) = self.writes.end_sync();
         let now = self.clock.elapsed();
         let synced = self.traces.end_sync();
+        self.peer_work.end_sync();
         for effect in effects {
             let causes = self.waiting_causes.pop_front().expect("each waiting effect has a list");
             self.perform(effect, now, &causes);

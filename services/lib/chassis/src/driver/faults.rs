@@ -64,7 +64,14 @@ struct State {
 impl State {
     /// Draws the loss and the delay of a message.
     fn draw_delivery(&mut self, is_blocked: bool) -> Delivery {
-        let delivery = match (&mut self.random, &self.delay) {
+        let delivery = self.draw_uncounted(is_blocked);
+        self.affected_messages += u64::from(delivery != Delivery::Deliver);
+        delivery
+    }
+
+    /// Pings don't count as affected, or a fault test would trust a fault that hit nothing else.
+    fn draw_uncounted(&mut self, is_blocked: bool) -> Delivery {
+        match (&mut self.random, &self.delay) {
             _ if is_blocked => Delivery::Drop,
             (None, _) => Delivery::Deliver,
             (Some(random), delay) => match (random.random_bool(self.drop_probability), delay) {
@@ -72,9 +79,7 @@ impl State {
                 (false, Some(range)) => Delivery::Delay(random.random_range(range.clone())),
                 (false, None) => Delivery::Deliver,
             },
-        };
-        self.affected_messages += u64::from(delivery != Delivery::Deliver);
-        delivery
+        }
     }
 
     fn paused_until(&self) -> Option<Instant> {
@@ -222,8 +227,26 @@ impl InjectedFaults {
         state.draw_delivery(is_blocked)
     }
 
+    /// Returns what happens to a ping or its echo from a peer. A round trip needs both directions.
+    pub(crate) fn ping_delivery(&self, from: NodeId) -> Delivery {
+        let is_blocked = self.is_partitioned_from(from) || self.state().paused_until().is_some();
+        self.state().draw_uncounted(is_blocked)
+    }
+
+    /// Waits for as long as the faults would hold up a client's request and its response.
+    pub(crate) async fn delay_client_ping(&self) {
+        self.wait_until_resumed().await;
+        for flow in [Flow::Incoming, Flow::Outgoing].into_iter().filter(|_| self.is_applied()) {
+            transmit(|| {
+                let is_blocked = self.state().is_isolated(flow);
+                self.state().draw_uncounted(is_blocked)
+            })
+            .await;
+        }
+    }
+
     /// Whether no partition blocks a message to this peer.
-    pub fn allows_sending_to(&self, to: NodeId) -> bool {
+    pub(crate) fn allows_sending_to(&self, to: NodeId) -> bool {
         let mut state = self.state();
         let is_blocked = state.blocked_out.contains(to);
         state.affected_messages += u64::from(is_blocked);
@@ -253,12 +276,16 @@ impl NetworkFaults {
     /// Waits until a message of a reliable connection has crossed the network. As with TCP, a
     /// partition holds the message back until it heals, and a loss costs a retransmission.
     pub async fn transmit(&self, flow: Flow) {
-        loop {
-            match self.datagram(flow) {
-                Delivery::Deliver => return,
-                Delivery::Delay(delay) => return tokio::time::sleep(delay).await,
-                Delivery::Drop => tokio::time::sleep(RETRANSMISSION_TIMEOUT).await,
-            }
+        transmit(|| self.datagram(flow)).await;
+    }
+}
+
+async fn transmit(attempt: impl Fn() -> Delivery) {
+    loop {
+        match attempt() {
+            Delivery::Deliver => return,
+            Delivery::Delay(delay) => return tokio::time::sleep(delay).await,
+            Delivery::Drop => tokio::time::sleep(RETRANSMISSION_TIMEOUT).await,
         }
     }
 }

@@ -1,10 +1,13 @@
 //! The bounded queue of inputs for a protocol.
 
+use std::sync::{Arc, OnceLock};
+
 use protocol::{Input, Protocol};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::driver::link_margin::LinkMargin;
-use crate::driver::traces::Cause;
+use crate::driver::traces::{Cause, Destinations};
+use crate::telemetry::Requests;
 
 /// Bounded: senders wait when the inbox is full.
 const INBOX_LIMIT: usize = 1024;
@@ -14,15 +17,23 @@ pub(crate) enum Item<P: Protocol> {
     View(oneshot::Sender<P::View>),
 }
 
+/// What the driver needs for its telemetry. The links set it, before the driver starts.
+pub(crate) type PeerTelemetry = Arc<OnceLock<(Requests, Arc<dyn Destinations>)>>;
+
 /// Sends inputs to a protocol. Clones share one queue.
 pub struct Inbox<P: Protocol> {
     items: mpsc::Sender<Item<P>>,
+    pub(crate) telemetry: PeerTelemetry,
     pub(crate) link_margin: LinkMargin,
 }
 
 impl<P: Protocol> Clone for Inbox<P> {
     fn clone(&self) -> Self {
-        Self { items: self.items.clone(), link_margin: self.link_margin.clone() }
+        Self {
+            items: self.items.clone(),
+            telemetry: self.telemetry.clone(),
+            link_margin: self.link_margin.clone(),
+        }
     }
 }
 
@@ -31,8 +42,10 @@ impl<P: Protocol> Inbox<P> {
     pub fn new() -> (Self, InboxReceiver<P>) {
         let (sender, receiver) = mpsc::channel(INBOX_LIMIT);
         let link_margin = LinkMargin::default();
-        let inbox = Self { items: sender, link_margin: link_margin.clone() };
-        (inbox, InboxReceiver { items: receiver, link_margin })
+        let telemetry = PeerTelemetry::default();
+        let inbox =
+            Self { items: sender, telemetry: telemetry.clone(), link_margin: link_margin.clone() };
+        (inbox, InboxReceiver { items: receiver, telemetry, link_margin })
     }
 
     /// Adds an input, and waits while the inbox is full. Returns false if the protocol has ended.
@@ -62,5 +75,6 @@ impl<P: Protocol> Inbox<P> {
 /// The receiving end of an [`Inbox`].
 pub struct InboxReceiver<P: Protocol> {
     pub(crate) items: mpsc::Receiver<Item<P>>,
+    pub(crate) telemetry: PeerTelemetry,
     pub(crate) link_margin: LinkMargin,
 }

@@ -6,10 +6,9 @@
 //! input caused. We call such work an *item*, and the driver uses the item's id to find the
 //! request's trace.
 
-use protocol::{Effect, Protocol, RequestId};
+use protocol::{Effect, NodeId, Protocol, RequestId};
 
-/// Describes the messages, records and timers of a protocol for tracing. The driver asks only while
-/// it has a sampled trace to follow.
+/// Describes the messages, records and timers of a protocol for traces and metrics.
 pub trait TraceRules<P: Protocol> {
     /// Describes a message. Returns `None` for one that is never traced, such as a heartbeat.
     fn hop(protocol: &P, message: &P::Message) -> Option<Hop>;
@@ -23,6 +22,12 @@ pub trait TraceRules<P: Protocol> {
 
     /// Returns the items in a record. A record without any belongs to the step that wrote it.
     fn record_items(_record: &P::Record) -> Vec<u64> {
+        Vec::new()
+    }
+
+    /// Returns the hops that the last step has left out, each with its receiver and the reason,
+    /// such as `is down`. A [`Hop::broadcast`] needs no such rule.
+    fn skipped(_protocol: &P) -> Vec<(Hop, NodeId, &'static str)> {
         Vec::new()
     }
 
@@ -51,6 +56,9 @@ pub struct Hop {
     pub(super) items: Vec<u64>,
     pub(super) is_first: bool,
     pub(super) is_last: bool,
+    pub(super) is_broadcast: bool,
+    pub(super) is_work: bool,
+    pub(super) names_receiver: bool,
 }
 
 #[derive(Debug)]
@@ -84,7 +92,15 @@ impl Hop {
     }
 
     fn new(kind: HopKind) -> Self {
-        Self { kind, items: Vec::new(), is_first: false, is_last: false }
+        Self {
+            kind,
+            items: Vec::new(),
+            is_first: false,
+            is_last: false,
+            is_broadcast: false,
+            is_work: true,
+            names_receiver: false,
+        }
     }
 
     /// Makes the message part of the traces of these items, whichever step sends it.
@@ -105,5 +121,30 @@ impl Hop {
     #[must_use]
     pub fn last(self) -> Self {
         Self { is_last: true, ..self }
+    }
+
+    /// A one-way acknowledgment. It is the [last](Self::last) hop, and is [not work](Self::idle).
+    pub fn ack(name: &'static str) -> Self {
+        Self::message(name).last().idle()
+    }
+
+    /// Leaves the message out of the receiver's request metrics, because it asks for no work.
+    #[must_use]
+    pub fn idle(self) -> Self {
+        Self { is_work: false, ..self }
+    }
+
+    /// Says that every peer should get the message. Each unreachable peer that doesn't get it then
+    /// has a failed span.
+    #[must_use]
+    pub fn broadcast(self) -> Self {
+        Self { is_broadcast: true, ..self }
+    }
+
+    /// Adds the receiver to the names of a request's spans, as in `Forward to B`. Backends index
+    /// these names, so use it only if the nodes are few and fixed.
+    #[must_use]
+    pub fn naming_receiver(self) -> Self {
+        Self { names_receiver: true, ..self }
     }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::ensemble::peers::v1::TraceContext;
@@ -13,16 +14,19 @@ use protocol::{Effect, Input, NodeId, Protocol, RequestId};
 use tokio::time::Instant;
 
 use super::trace_rules::{Hop, HopKind, TimerKind, TraceRules};
+use crate::base::span::NODE;
 use crate::telemetry::{Span, SpanKind, names};
 
 /// The maximum number of traces that one message, step or write can belong to. Others omit it.
 pub(crate) const CAUSES_LIMIT: usize = 64;
+/// The most unreachable peers that a node names in one trace.
+const NAMED_LIMIT: usize = 8;
 /// The most entries in each table. The oldest ones are dropped first.
 const TABLE_LIMIT: usize = 4096;
 /// How long an item is remembered, and how long a span waits for a response.
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// The `rpc.system.name` of the links between peers.
-const SYSTEM: &str = "ensemble";
+pub(crate) const SYSTEM: &str = "ensemble";
 
 /// A traced request that has led to an input or an effect.
 #[derive(Clone, Debug)]
@@ -63,25 +67,67 @@ impl Cause {
 /// The sender's spans for a message, which [`Peers::send`](crate::peers::Peers::send) passes on to
 /// the receiver. The default has none.
 #[derive(Debug, Default)]
-pub struct HopSpans(Vec<Cause>);
+pub struct HopSpans {
+    causes: Vec<Cause>,
+    is_one_way: bool,
+}
 
 impl HopSpans {
     /// Records the receiver in the spans, and returns the contexts to send to it.
-    pub(crate) fn send_to(&self, name: &str, address: &str) -> Vec<TraceContext> {
-        let contexts = self.0.iter().filter_map(|Cause { span, item, .. }| {
-            span.set_attribute(names::PEER, name.to_owned());
-            span.set_server(address);
+    pub(crate) fn send_to(&self, receiver: impl Fn() -> Destination) -> Vec<TraceContext> {
+        let contexts = self.causes.iter().filter_map(|Cause { span, item, .. }| {
+            receiver().record_in(span);
             Some(TraceContext { traceparent: span.to_text()?, item: *item })
         });
         contexts.collect()
     }
 
+    /// Returns the spans that no response will end. Only the link can tell whether they succeed.
+    pub(crate) fn one_way(&self) -> impl Iterator<Item = Span> {
+        self.causes.iter().filter(|_| self.is_one_way).map(|cause| cause.span.clone())
+    }
+
     /// Records that the message never left this process.
     pub(crate) fn fail(&self) {
-        for cause in &self.0 {
+        for cause in &self.causes {
             cause.span.fail_as("UNAVAILABLE", "the message could not be queued for its receiver");
         }
     }
+}
+
+/// A peer, as spans describe it.
+#[derive(Default)]
+pub(crate) struct Destination {
+    /// Its name within the system.
+    pub(crate) name: String,
+    pub(crate) address: String,
+    /// Its `service.instance.id`, or its address if that is unknown.
+    pub(crate) instance: String,
+    /// Why it is unreachable, if it is.
+    pub(crate) failure: Option<String>,
+}
+
+impl Destination {
+    fn record_in(&self, span: &Span) {
+        span.set_attribute(names::PEER, self.name.clone());
+        span.set_attribute(names::PEER_INSTANCE, self.instance.clone());
+        span.set_server(&self.address);
+    }
+
+    /// Returns a sentence about this peer, such as `raft-3 is unreachable: its link broke`.
+    fn explain(&self, problem: &str) -> String {
+        match &self.failure {
+            Some(failure) => format!("{} {problem}: {failure}", self.instance),
+            None => format!("{} {problem}", self.instance),
+        }
+    }
+}
+
+/// What the links know about the peers.
+pub(crate) trait Destinations: Send + Sync {
+    fn find(&self, node: NodeId) -> Option<Destination>;
+
+    fn unreachable(&self) -> Vec<NodeId>;
 }
 
 /// The traces of one step. Its CONSUMER spans end when it is dropped.
@@ -106,6 +152,9 @@ struct Call {
 
 /// The traces in progress at one node. `R` describes the protocol.
 pub(super) struct Traces<P: Protocol, R> {
+    destinations: Option<Arc<dyn Destinations>>,
+    /// The ids of the traces that already show whom a broadcast has skipped.
+    broadcasts: Recent<[u8; 16], ()>,
     calls: Recent<RequestId, Call>,
     /// The SERVER spans of the peers' requests.
     served: Recent<(NodeId, RequestId), Span>,
@@ -121,8 +170,10 @@ pub(super) struct Traces<P: Protocol, R> {
 }
 
 impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(destinations: Option<Arc<dyn Destinations>>) -> Self {
         Self {
+            destinations,
+            broadcasts: Recent::new(),
             calls: Recent::new(),
             served: Recent::new(),
             items: Recent::new(),
@@ -139,16 +190,17 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
         &mut self,
         protocol: &P,
         input: &Input<P>,
+        hop: Option<Hop>,
         causes: Vec<Cause>,
     ) -> Step {
         let mut step = Step::default();
         let mut is_last = false;
         step.causes = match input {
             Input::Message(..) if causes.is_empty() && !self.has_open_spans() => return step,
-            Input::Message(from, message) => {
-                let Some(hop) = R::hop(protocol, message) else { return step };
+            Input::Message(from, _) => {
+                let Some(hop) = hop else { return step };
                 is_last = hop.is_last;
-                self.receive(*from, hop.kind, causes, &mut step.consumers)
+                self.receive(*from, hop, causes, &mut step.consumers)
             }
             Input::Unreachable(peer) => self.fail_peer(*peer),
             Input::Timeout(timer) => match R::timer(*timer) {
@@ -156,7 +208,7 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
                 TimerKind::Retry => self.retries.remove(timer).unwrap_or_default(),
                 TimerKind::Timeout(id) => {
                     let Some(call) = self.calls.remove(id) else { return step };
-                    call.span.fail_as("DEADLINE_EXCEEDED", "no response arrived in time");
+                    self.fail_call(&call, "DEADLINE_EXCEEDED", "did not respond in time");
                     vec![call.parent]
                 }
             },
@@ -180,11 +232,11 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
     fn receive(
         &mut self,
         from: NodeId,
-        hop: HopKind,
+        hop: Hop,
         senders: Vec<Cause>,
         consumers: &mut Vec<Span>,
     ) -> Vec<Cause> {
-        match hop {
+        match hop.kind {
             HopKind::Message(name) => {
                 let causes = senders.into_iter().map(|Cause { span, item, .. }| {
                     let span = span.message_child(name, SpanKind::Consumer);
@@ -201,6 +253,9 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
             HopKind::Request(name, id) => {
                 let Some(sender) = senders.first() else { return Vec::new() };
                 let span = sender.span.rpc_child(SYSTEM, name, SpanKind::Server);
+                if let Some(me) = NODE.get().filter(|_| hop.names_receiver) {
+                    span.rename(format!("{name} to {me}"));
+                }
                 let cause = Cause::after(&span);
                 self.served.insert((from, id), span);
                 vec![cause]
@@ -209,7 +264,9 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
                 let is_expected = self.calls.get(id).is_some_and(|call| call.peer == from);
                 let call = if is_expected { self.calls.remove(id) } else { None };
                 let Some(call) = call else { return Vec::new() };
-                record_response(&call.span, failure);
+                if let Some(reason) = failure {
+                    self.fail_call(&call, "_OTHER", &format!("responded with an error: {reason}"));
+                }
                 vec![call.parent]
             }
             HopKind::Cancel(id) => {
@@ -225,10 +282,79 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
     fn fail_peer(&mut self, peer: NodeId) -> Vec<Cause> {
         let calls = self.calls.remove_where(|call| call.peer == peer);
         let causes = calls.into_iter().map(|call| {
-            call.span.fail_as("UNAVAILABLE", "the peer is unreachable");
+            self.fail_call(&call, "UNAVAILABLE", "is unreachable");
             call.parent
         });
         causes.collect()
+    }
+
+    fn destination(&self, node: NodeId) -> Destination {
+        let known = self.destinations.as_ref().and_then(|destinations| destinations.find(node));
+        known.unwrap_or_else(|| Destination { instance: node.to_string(), ..Default::default() })
+    }
+
+    fn unreachable(&self) -> impl Iterator<Item = NodeId> {
+        self.destinations.iter().flat_map(|destinations| destinations.unreachable())
+    }
+
+    /// Adds the likely cause to this node's own failure. A healthy node rejects requests while it
+    /// takes over from a dead peer, and would otherwise get the blame.
+    fn with_unreachable(&self, reason: String) -> String {
+        let peers = self.unreachable().map(|peer| self.destination(peer).explain("is unreachable"));
+        [reason].into_iter().chain(peers.take(NAMED_LIMIT)).collect::<Vec<_>>().join("; ")
+    }
+
+    fn fail_call(&self, call: &Call, error_type: &'static str, problem: &str) {
+        call.span.fail_as(error_type, self.destination(call.peer).explain(problem));
+    }
+
+    /// Starts the sender's span for a message or a request.
+    fn start_hop(&self, parent: &Span, hop: &Hop, to: NodeId) -> Span {
+        match hop.kind {
+            HopKind::Message(name) => parent.message_child(name, SpanKind::Producer),
+            HopKind::Request(name, _) => {
+                let span = parent.rpc_child(SYSTEM, name, SpanKind::Client);
+                if hop.names_receiver {
+                    span.rename(format!("{name} to {}", self.destination(to).name));
+                }
+                span
+            }
+            HopKind::Response(..) | HopKind::Cancel(_) => Span::default(),
+        }
+    }
+
+    /// Gives each hop that a step has left out a failed span. A protocol stops sending to a peer
+    /// that is down, so its traces would otherwise look healthy, and even faster than before.
+    fn record_skipped(&mut self, protocol: &P, step: &[Cause], effects: &[Effect<P>]) {
+        for (hop, to, problem) in R::skipped(protocol) {
+            for cause in self.causes_of(&hop.items, step) {
+                self.skip(&cause.span, &hop, to, problem);
+            }
+        }
+        let sent = effects.iter().filter_map(|effect| {
+            let Effect::Send(to, message) = effect else { return None };
+            Some((*to, R::hop(protocol, message).filter(|hop| hop.is_broadcast)?))
+        });
+        let Some((_, hop)) = sent.clone().next() else { return };
+        for cause in self.causes_of(&hop.items, step) {
+            let Some((trace, _)) = cause.span.ids() else { continue };
+            if self.broadcasts.get(trace.to_bytes()).is_some() {
+                continue;
+            }
+            self.broadcasts.insert(trace.to_bytes(), ());
+            let skipped = self.unreachable().filter(|peer| sent.clone().all(|(to, _)| to != *peer));
+            for peer in skipped.take(NAMED_LIMIT) {
+                self.skip(&cause.span, &hop, peer, "is unreachable");
+            }
+            while self.broadcasts.pop_expired(Instant::now()).is_some() {}
+        }
+    }
+
+    fn skip(&self, parent: &Span, hop: &Hop, to: NodeId, problem: &str) {
+        let span = self.start_hop(parent, hop, to);
+        let peer = self.destination(to);
+        peer.record_in(&span);
+        span.fail_as("UNAVAILABLE", format!("skipped, because {}", peer.explain(problem)));
     }
 
     /// Ties the item, records and timers that a step has created to their traces.
@@ -242,6 +368,7 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
         if step.causes.is_empty() && self.items.is_empty() && self.retries.is_empty() {
             return;
         }
+        self.record_skipped(protocol, &step.causes, effects);
         for effect in effects {
             match effect {
                 Effect::Persist(record) | Effect::Write(record) => {
@@ -274,30 +401,28 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
     /// span to which log lines about the message belong.
     pub(super) fn send(
         &mut self,
-        protocol: &P,
         to: NodeId,
-        message: &P::Message,
+        hop: Option<Hop>,
         step: &[Cause],
     ) -> (HopSpans, Option<Span>) {
         if step.is_empty() && self.items.is_empty() && !self.has_open_spans() {
             return Default::default();
         }
-        let Some(Hop { kind, items, is_first, .. }) = R::hop(protocol, message) else {
-            return Default::default();
-        };
-        let spans = match kind {
-            HopKind::Message(name) => {
-                let mut causes = self.causes_of(&items, step);
-                causes.retain(|cause| cause.is_local || !is_first);
+        let Some(hop) = hop else { return Default::default() };
+        let is_one_way = matches!(hop.kind, HopKind::Message(_));
+        let causes = match hop.kind {
+            HopKind::Message(_) => {
+                let mut causes = self.causes_of(&hop.items, step);
+                causes.retain(|cause| cause.is_local || !hop.is_first);
                 for cause in &mut causes {
-                    cause.span = cause.span.message_child(name, SpanKind::Producer);
+                    cause.span = self.start_hop(&cause.span, &hop, to);
                 }
                 causes
             }
-            HopKind::Request(name, id) => {
-                let cause = self.causes_of(&items, step).into_iter().next();
+            HopKind::Request(_, id) => {
+                let cause = self.causes_of(&hop.items, step).into_iter().next();
                 Vec::from_iter(cause.map(|cause| {
-                    let span = cause.span.rpc_child(SYSTEM, name, SpanKind::Client);
+                    let span = self.start_hop(&cause.span, &hop, to);
                     let parent = Cause::after(&cause.span);
                     self.calls.insert(id, Call { peer: to, span: span.clone(), parent });
                     Cause { span, ..Cause::after(&cause.span) }
@@ -305,20 +430,29 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
             }
             HopKind::Response(id, failure) => {
                 let span = self.served.remove((to, id));
-                if let Some(span) = &span {
-                    record_response(span, failure);
+                if let Some((span, reason)) = span.as_ref().zip(failure) {
+                    span.fail_as("_OTHER", self.with_unreachable(reason));
                 }
                 return (HopSpans::default(), span);
             }
             HopKind::Cancel(id) => {
                 if let Some(call) = self.calls.remove(id) {
-                    call.span.fail_as("CANCELLED", "the request was canceled");
+                    self.fail_call(&call, "CANCELLED", "had not responded when the call ended");
                 }
                 Vec::new()
             }
         };
-        let first = spans.first().map(|cause| cause.span.clone());
-        (HopSpans(spans), first)
+        let first = causes.first().map(|cause| cause.span.clone());
+        (HopSpans { causes, is_one_way }, first)
+    }
+
+    /// Fails the spans of a message that an injected partition has dropped.
+    pub(super) fn swallow(&self, to: NodeId, spans: &HopSpans) {
+        for Cause { span, .. } in &spans.causes {
+            let peer = self.destination(to);
+            peer.record_in(span);
+            span.fail_as("UNAVAILABLE", peer.explain("is unreachable"));
+        }
     }
 
     /// The causes of a timer without a delay, which finishes the work of the inputs before it.
@@ -335,7 +469,7 @@ impl<P: Protocol, R: TraceRules<P>> Traces<P, R> {
         let now = Instant::now();
         while self.items.pop_expired(now).is_some() {}
         while let Some(call) = self.calls.pop_expired(now) {
-            call.span.fail_as("DEADLINE_EXCEEDED", "no response arrived");
+            self.fail_call(&call, "DEADLINE_EXCEEDED", "did not respond");
         }
         while let Some(span) = self.served.pop_expired(now) {
             span.fail_as("DEADLINE_EXCEEDED", "no response was sent");
@@ -361,12 +495,6 @@ fn merge(list: &mut Vec<Cause>, causes: &[Cause]) {
         if is_new && list.len() < CAUSES_LIMIT {
             list.push(cause.clone());
         }
-    }
-}
-
-fn record_response(span: &Span, failure: Option<String>) {
-    if let Some(reason) = failure {
-        span.fail_as("_OTHER", reason);
     }
 }
 

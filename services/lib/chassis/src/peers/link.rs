@@ -18,6 +18,7 @@ use tokio_stream::Stream;
 
 use super::codec::Frame;
 use super::delay::LinkDelay;
+use super::ping::Liveness;
 use super::{Peer, reconnect};
 use crate::client::Backoff;
 use crate::peers::queue::{Outgoing, Queue};
@@ -98,6 +99,7 @@ pub(super) struct PeerLink {
     /// How many streams have broken. The other node may not have noticed.
     pub(super) broken_streams: u64,
     pub(super) delay: LinkDelay,
+    pub(super) liveness: Liveness,
     queue: Queue,
     /// When the next attempt is due.
     retry_at: Option<Instant>,
@@ -122,6 +124,7 @@ impl PeerLink {
             is_replaced: Arc::default(),
             broken_streams: 0,
             delay: LinkDelay::default(),
+            liveness: Liveness::default(),
             queue: Queue::new(sent),
             retry_at: None,
             backoff: reconnect::BACKOFF,
@@ -143,6 +146,11 @@ impl PeerLink {
         self.used.store(true, Ordering::Relaxed);
         self.last_push = Instant::now();
         self.queue.push(frame.into())
+    }
+
+    /// Queues a ping, which does not keep an idle link open.
+    pub(super) fn push_ping(&self, ping: Bytes) {
+        self.queue.push(ping.into());
     }
 
     /// How long to wait before the next attempt.
@@ -248,6 +256,8 @@ impl PeerLink {
 
     /// Sends [`STOPPING`] after the queued messages, and closes the stream.
     pub(super) fn stop(&mut self) {
+        // The spans must end before the last export.
+        self.liveness.unacknowledged.clear();
         if self.is_open() {
             self.push(STOPPING);
             self.close();

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 use super::codec::Frame;
+use super::ping::Ping;
 use super::slow_link::PROGRESS;
 use crate::telemetry::traffic::Counter;
 
@@ -89,8 +90,10 @@ impl Stream for Outgoing {
             let length = frame.message.len();
             self.must_flush = frame.message == PROGRESS;
             self.bytes.fetch_sub(length, Ordering::Relaxed);
-            self.sent.count();
-            self.sent.count_sent(length);
+            if Ping::decode(&frame.message).is_none() {
+                self.sent.count();
+                self.sent.count_sent(length);
+            }
             frame
         }))
     }

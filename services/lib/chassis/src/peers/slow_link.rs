@@ -20,6 +20,7 @@ use tonic::Status;
 
 use super::codec::Frame;
 use super::link::PeerLink;
+use super::ping::Ping;
 use super::{Links, codec};
 use crate::base::clock;
 use crate::driver::link_margin::LinkMargin;
@@ -99,11 +100,11 @@ impl Links {
         if self.0.faults.is_partitioned_from(peer) {
             return;
         }
-        if let Some(margin) = &self.0.margin
-            && let Some(link) = self.links().get_mut(&peer)
-        {
+        if let Some(link) = self.links().get_mut(&peer) {
             link.delay.heard_at = self.0.started.elapsed();
-            margin.record_progress();
+            // Pings wait behind the message too.
+            link.liveness.missed_pings = 0;
+            self.0.margin.iter().for_each(LinkMargin::record_progress);
         }
         self.0.inbox.put_transferring(peer).await;
     }
@@ -140,6 +141,10 @@ impl<'a, S: Stream<Item = Result<Frame, Status>> + Unpin> Reader<'a, S> {
             match self.next_frame().await {
                 Poll::Pending => self.report_progress().await,
                 Poll::Ready(Some(Ok(frame))) => {
+                    if let Some(ping) = Ping::decode(&frame.message) {
+                        self.links.receive_ping(self.from, ping);
+                        continue;
+                    }
                     self.apply_bandwidth_limit(frame.message.len()).await;
                     self.links.on_timing(self.from, frame.timing);
                     return Some(Ok(frame));

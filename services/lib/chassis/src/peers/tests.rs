@@ -88,7 +88,7 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         let faults = InjectedFaults::default();
         let peers = Peers::from_parts(
             Connector::new(None),
-            Traffic::default(),
+            Reporting::default(),
             faults,
             identity,
             false,
@@ -351,7 +351,7 @@ async fn rejection_of(
     change(&mut identity);
     let unknown: Peers<Stub<u32>> = Peers::from_parts(
         Connector::new(None),
-        Traffic::default(),
+        Reporting::default(),
         InjectedFaults::default(),
         identity,
         is_textbook,
@@ -433,7 +433,7 @@ async fn least_recently_used_link_is_replaced_at_the_limit() {
     let me = identity(0, "127.0.0.1:1");
     let faults = InjectedFaults::default();
     let peers: Peers<Stub<u32>> =
-        Peers::from_parts(connector, Traffic::default(), faults, me, false, inbox, ());
+        Peers::from_parts(connector, Reporting::default(), faults, me, false, inbox, ());
     let limit = LINKS_LIMIT as u64;
     for id in (1..=limit).chain([1, limit + 1]) {
         peers.add(peer(id, "127.0.0.1:1"));

@@ -3,19 +3,20 @@
 
 use std::marker::PhantomData;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use protocol::{Input, NodeId, Protocol};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Hooks, Identity, Links, codec};
+use super::{Hooks, Identity, Links, Reporting, codec};
 use crate::client::channel::Connector;
 use crate::context::Chassis;
 use crate::driver::faults::InjectedFaults;
 use crate::driver::inbox::Inbox;
 use crate::driver::link_margin::LinkMargin;
-use crate::driver::traces::{Cause, HopSpans};
-use crate::telemetry::traffic::Traffic;
+use crate::driver::traces::{Cause, HopSpans, SYSTEM};
+use crate::telemetry::Requests;
 
 /// The [`Links`] of a node, for the messages of a protocol. Clones share them.
 pub struct Peers<P> {
@@ -51,12 +52,19 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         hooks: impl Hooks,
     ) -> Self {
         let connector = chassis.connector.clone();
-        let traffic = chassis.traffic.clone();
+        let reporting = Reporting {
+            traffic: chassis.traffic.clone(),
+            reachability: chassis.telemetry.reachability(),
+            instance: chassis.telemetry.instance().to_owned(),
+        };
+        let telemetry = inbox.telemetry.clone();
         let faults = chassis.faults.clone();
         let is_textbook = chassis.common.textbook;
         let peers =
-            Self::from_parts(connector, traffic, faults, identity, is_textbook, inbox, hooks);
-        peers.close_at_shutdown(chassis.shutdown.clone());
+            Self::from_parts(connector, reporting, faults, identity, is_textbook, inbox, hooks);
+        let requests = Requests::new(&chassis.telemetry, SYSTEM);
+        telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&peers.0))));
+        peers.maintain_until(chassis.shutdown.clone());
         peers.report_to_observers();
         if let Some(margin) = &peers.0.margin {
             chassis.waiting.report_transfers(margin.clone());
@@ -66,7 +74,7 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
 
     pub(super) fn from_parts(
         connector: Connector,
-        traffic: Traffic,
+        reporting: Reporting,
         faults: InjectedFaults,
         identity: Identity,
         is_textbook: bool,
@@ -75,7 +83,7 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
     ) -> Self {
         let inbox = Box::new(inbox);
         let links =
-            Links::new(connector, traffic, faults, identity, is_textbook, inbox, Box::new(hooks));
+            Links::new(connector, reporting, faults, identity, is_textbook, inbox, Box::new(hooks));
         Self { links, protocol: PhantomData }
     }
 

@@ -131,6 +131,7 @@ impl Chassis {
         let observer = Observer {
             role: self.role,
             node: node.into(),
+            instance: self.telemetry.instance().into(),
             started: Instant::now(),
             is_textbook: self.common.textbook,
             events: self.events.clone(),
@@ -209,6 +210,7 @@ impl Chassis {
         explain: Option<Explain>,
     ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
+        self.waiting.export(&self.telemetry.meter());
         tasks.spawn(self.waiting.clone().track(explain, self.events.clone(), self.faults.clone()));
         if let Some(tls) = self.connector.tls().cloned() {
             tasks.spawn(tls.reload_on_change());

@@ -81,6 +81,8 @@ struct MethodKind {
     /// Whether a call may start a trace. Subscriptions and [`UNTRACED_SERVICES`] only continue one.
     starts_trace: bool,
     is_peer_link: bool,
+    /// Whether it belongs to one of the [`UNTRACED_SERVICES`].
+    is_monitoring: bool,
     /// Its position in [`Calls::counts`], if it is a method for clients.
     position: Option<usize>,
 }
@@ -134,6 +136,7 @@ impl Calls {
                             is_long_lived,
                             starts_trace: !untraced && is_request,
                             is_peer_link,
+                            is_monitoring: untraced,
                             position: (!untraced && !is_peer_link).then_some(counts.len()),
                         };
                         counts.push(CallCounts::new(&name, method));
@@ -281,7 +284,8 @@ impl Call {
     fn record_status(&mut self, headers: &HeaderMap) -> bool {
         let Some(Outcome { code, failure }) = Outcome::from_headers(headers) else { return false };
         self.count_end(if failure.is_some() { code } else { Code::Ok });
-        let failure = failure.filter(|_| is_server_error(code));
+        // The console also polls a process that is still starting, and can't be observed yet.
+        let failure = failure.filter(|_| is_server_error(code) && !self.kind.is_monitoring);
         self.request.end(code_name(code), failure.as_ref().map(|reason| reason as _));
         true
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use proto::ensemble::observe::v1::observe_service_server::ObserveService;
 use proto::ensemble::observe::v1::watch_response::Payload;
 use proto::ensemble::observe::v1::{
-    LogLevel, Traffic as TrafficReport, WatchRequest, WatchResponse,
+    LogLevel, PingRequest, PingResponse, Traffic as TrafficReport, WatchRequest, WatchResponse,
 };
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
@@ -37,6 +37,7 @@ pub(crate) type ViewRequest =
 pub(crate) struct Observer {
     pub(crate) role: &'static str,
     pub(crate) node: String,
+    pub(crate) instance: String,
     pub(crate) started: Instant,
     pub(crate) is_textbook: bool,
     pub(crate) events: Events,
@@ -81,6 +82,11 @@ impl ObserveService for Observer {
             }
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
+        self.faults.delay_client_ping().await;
+        Ok(Response::new(PingResponse { instance: self.instance.clone() }))
     }
 }
 
@@ -229,6 +235,7 @@ mod tests {
         Observer {
             role: "test-node",
             node: "A".into(),
+            instance: "test-a".into(),
             started: Instant::now(),
             is_textbook: false,
             events: Events::default(),

@@ -27,6 +27,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::{self, BatchLogProcessor, SdkLoggerProvider};
 use opentelemetry_sdk::metrics::{MeterProviderBuilder, PeriodicReader, SdkMeterProvider};
 use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
+use opentelemetry_semantic_conventions::resource::SERVICE_INSTANCE_ID;
 use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -54,6 +55,8 @@ pub(super) struct Providers {
     pub(super) pushes_metrics: bool,
     /// `None` if logs have no destination.
     pub(super) logs: Option<SdkLoggerProvider>,
+    /// The resource's `service.instance.id`.
+    pub(super) instance: String,
     own_spans: Store,
     outages: Arc<Outages>,
 }
@@ -102,8 +105,11 @@ impl Providers {
             let provider = SdkLoggerProvider::builder().with_log_processor(Timestamps);
             provider.with_log_processor(processor.build()).with_resource(resource.clone()).build()
         });
+        let instance = resource.get(&SERVICE_INSTANCE_ID.into()).expect("it has a default");
+        let instance = instance.to_string();
         let metrics = metrics.with_resource(resource).build();
-        Ok(Self { traces, metrics, pushes_metrics, logs, own_spans, outages: exporters.outages })
+        let outages = exporters.outages;
+        Ok(Self { traces, metrics, pushes_metrics, logs, instance, own_spans, outages })
     }
 
     pub(super) fn store_own_spans(&self, store: Box<dyn Fn(ResourceSpans) + Send + Sync>) {

@@ -1,6 +1,8 @@
 //! Metrics that are read when they are exported, and that have their names from Prometheus. They go
 //! through the meter like all others, so that a collector receives them too.
 
+use std::sync::{Arc, Mutex};
+
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 use prometheus::proto::MetricType;
 
@@ -28,11 +30,17 @@ pub fn observe(
 /// Exports the CPU time, memory, threads and open files of this process.
 pub(super) fn observe_process(meter: &Meter) {
     let Some(process) = process_collector() else { return };
-    for description in process.desc() {
+    let latest = Arc::new(Mutex::new(Vec::new()));
+    for (index, description) in process.desc().into_iter().enumerate() {
         let process = process.clone();
+        let latest = latest.clone();
         let name = description.fq_name.clone();
         observe(meter, &description.fq_name, &description.help, move |instrument| {
-            let families = process.collect();
+            let mut families = latest.lock().expect("not poisoned");
+            // The callbacks run in order, so the first one reads `/proc` for all of them.
+            if index == 0 {
+                *families = process.collect();
+            }
             let Some(family) = families.iter().find(|family| family.name() == name) else { return };
             for metric in family.get_metric() {
                 if family.get_field_type() == MetricType::COUNTER {

@@ -13,8 +13,10 @@ use opentelemetry::metrics::Histogram;
 use opentelemetry::{KeyValue, StringValue};
 use opentelemetry_semantic_conventions::metric::RPC_SERVER_CALL_DURATION;
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::{RequestRate, Span, Telemetry, names};
+use crate::base::status::{code_name, is_server_error};
 
 /// The upper bounds of the histogram's buckets, in seconds.
 const BUCKETS: [f64; 16] = [
@@ -107,10 +109,17 @@ impl ServedRequest {
         self.end("OK", None);
     }
 
-    /// Ends the request as an error. `status` becomes a metric label, and is by convention the name
-    /// of the closest gRPC code, such as `INVALID_ARGUMENT`.
+    /// Ends a request that has failed. `status` becomes a metric label, and is by convention the
+    /// name of the closest gRPC code. As in gRPC, a code that the client has caused, such as
+    /// `INVALID_ARGUMENT`, does not count as an error of this process.
     pub fn fail(mut self, status: &'static str, reason: impl Display) {
-        self.end(status, Some(&reason));
+        let mut codes = (0..=Code::Unauthenticated as i32).map(Code::from);
+        let is_error = codes.find(|code| code_name(*code) == status).is_none_or(is_server_error);
+        self.end(status, is_error.then_some(&reason));
+    }
+
+    pub(crate) fn started(&self) -> Instant {
+        self.started
     }
 
     /// Ends the request without counting it, because it has turned out to be no request at all.
@@ -153,6 +162,6 @@ impl ServedRequest {
 
 impl Drop for ServedRequest {
     fn drop(&mut self) {
-        self.end("CANCELLED", Some(&"the client disconnected"));
+        self.end("CANCELLED", None);
     }
 }

@@ -1,8 +1,10 @@
 //! Chooses the requests that start a trace. Only some do, because tracing doubles a request's cost.
 //!
-//! A process starts a limited number of traces per second. Busy connections have a separate limit,
-//! so that a load test does not crowd out a person's requests. A request that already belongs to a
-//! trace follows its caller's sampling decision.
+//! The cost lies in the spans, and a request makes one span in some systems and eighty in others.
+//! So a process has a budget of spans per second, and starts a trace only while it is within that
+//! budget. All its spans count, including those in the traces that its peers have started. Busy
+//! connections have a separate budget, so that a load test does not crowd out a person's requests.
+//! A request that already belongs to a trace follows its caller's sampling decision.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,10 +14,14 @@ use tokio::time::Instant;
 
 /// A connection with more requests than this is busy.
 const CONNECTION_RATE: Rate = Rate { per_second: 10, burst: 10 };
-/// The traces of all quiet connections together.
-const QUIET_RATE: Rate = Rate { per_second: 50, burst: 200 };
-/// The traces of all busy connections together.
-const BUSY_RATE: Rate = Rate { per_second: 10, burst: 100 };
+/// Quiet connections start traces while the process records fewer spans than this.
+const QUIET_RATE: Rate = Rate { per_second: 100, burst: 500 };
+/// The same for busy connections.
+const BUSY_RATE: Rate = Rate { per_second: 20, burst: 100 };
+/// A trace's spans are known only afterward, so a budget can be overdrawn by this much.
+const DEBT_LIMIT: Duration = Duration::from_secs(10);
+/// A trace starts this often even without a budget, which other callers' traces may have used up.
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 struct Rate {
@@ -64,21 +70,53 @@ impl RequestRate {
     }
 }
 
-/// The limits of a process.
+/// A leaky bucket of spans.
+#[derive(Debug, Default)]
+struct Budget {
+    /// The time that the charged spans need to drain.
+    level: Duration,
+    /// The process's span count, and the time, at the last request.
+    charged: u64,
+    charged_at: Option<Instant>,
+    admitted_at: Option<Instant>,
+}
+
+impl Budget {
+    fn admits(&mut self, rate: Rate, now: Instant, span_count: u64) -> bool {
+        let unit = Duration::from_secs(1) / rate.per_second;
+        let capacity = unit * rate.burst;
+        let since = |at: Option<Instant>| at.map_or(Duration::MAX, |at| now - at);
+        let cost = unit.mul_f64(span_count.saturating_sub(self.charged) as f64);
+        let level = (self.level + cost).saturating_sub(since(self.charged_at));
+        self.level = level.min(capacity + DEBT_LIMIT);
+        // Concurrent requests may arrive here out of order.
+        self.charged = self.charged.max(span_count);
+        self.charged_at = self.charged_at.max(Some(now));
+        let is_admitted = self.level < capacity || MAX_INTERVAL <= since(self.admitted_at);
+        if is_admitted {
+            self.admitted_at = Some(now);
+        }
+        is_admitted
+    }
+}
+
+/// The budgets of a process.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
-    quiet: Bucket,
-    busy: Bucket,
+    quiet: Mutex<Budget>,
+    busy: Mutex<Budget>,
     skipped: AtomicU64,
 }
 
 impl Sampler {
-    /// Whether a request may start a trace.
-    pub(super) fn admits(&self, caller: Caller, now: Instant) -> bool {
-        match caller {
-            Caller::Quiet => self.quiet.add(QUIET_RATE, now).is_some(),
-            Caller::Busy => self.busy.add(BUSY_RATE, now).is_some(),
-        }
+    /// Whether a request may start a trace. `span_count` is the number of spans that this process
+    /// has started so far.
+    pub(super) fn admits(&self, caller: Caller, now: Instant, span_count: u64) -> bool {
+        let (budget, rate) = match caller {
+            Caller::Quiet => (&self.quiet, QUIET_RATE),
+            Caller::Busy => (&self.busy, BUSY_RATE),
+        };
+        budget.lock().expect("not poisoned").admits(rate, now, span_count)
     }
 
     /// Counts a request without a trace.
@@ -96,33 +134,37 @@ impl Sampler {
 mod tests {
     use super::*;
 
-    #[test]
-    fn load_is_sampled_while_every_request_of_a_person_is_traced() {
+    /// Sends a request every millisecond, each of which costs `spans` if it is traced. Returns the
+    /// traces in the second half of a minute. `person` also sends five requests per second.
+    fn traces_under_load(spans: u64, connection: Option<&RequestRate>, person: bool) -> u32 {
         let sampler = Sampler::default();
         let start = Instant::now();
-        let load: Vec<_> = (0..64).map(|_| RequestRate::default()).collect();
         let shell = RequestRate::default();
-        let mut traced = 0;
-        for millis in 0..11_000 {
+        let mut span_count = 0;
+        let mut traces = 0;
+        for millis in 0..60_000 {
             let now = start + Duration::from_millis(millis);
-            let is_traced = |connection: &RequestRate| sampler.admits(connection.count(now), now);
-            let count = load.iter().filter(|connection| is_traced(connection)).count();
-            // The first second uses up the bursts.
-            if millis >= 1000 {
-                traced += count;
-                assert!(millis % 200 != 0 || is_traced(&shell), "a shell at {millis} ms");
-                assert!(millis % 300 != 0 || is_traced(&RequestRate::default()), "a command");
-            }
+            let mut is_traced = |connection: &RequestRate| {
+                let is_traced = sampler.admits(connection.count(now), now, span_count);
+                span_count += spans * u64::from(is_traced);
+                is_traced
+            };
+            let is_load_traced = is_traced(connection.unwrap_or(&RequestRate::default()));
+            traces += u32::from(is_load_traced && 30_000 <= millis);
+            assert!(!person || millis % 200 != 0 || is_traced(&shell), "a shell at {millis} ms");
         }
-        assert_eq!(traced, 100, "ten per second");
+        traces
     }
 
     #[test]
-    fn load_with_a_connection_per_request_is_sampled_too() {
-        let sampler = Sampler::default();
-        let start = Instant::now();
-        let times = (0..=10_000).map(|millis| start + Duration::from_millis(millis));
-        let traced = times.filter(|now| sampler.admits(RequestRate::default().count(*now), *now));
-        assert_eq!(traced.count(), 200 + 10 * 50);
+    fn costly_requests_are_traced_less_often() {
+        let traces = |spans| traces_under_load(spans, Some(&RequestRate::default()), false);
+        assert_eq!([1, 10, 1_000].map(traces), [600, 60, 30]);
+        assert_eq!(traces_under_load(10, None, false), 300, "with a connection per request");
+    }
+
+    #[test]
+    fn every_request_of_a_person_is_traced_under_load() {
+        assert_eq!(traces_under_load(10, Some(&RequestRate::default()), true), 30);
     }
 }

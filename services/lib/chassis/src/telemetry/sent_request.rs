@@ -18,21 +18,34 @@ const CONTEXT_PREFIX: &str = " traceparent=";
 #[derive(Debug)]
 pub struct SentRequest {
     span: Span,
+    /// The server's name in the reason for a failure.
+    peer: String,
 }
 
 impl SentRequest {
     /// Starts the span. `protocol` and `method` should be the names that the server uses too.
     pub fn start(parent: &Span, protocol: &'static str, method: &'static str) -> Self {
-        Self { span: parent.rpc_child(protocol, method, SpanKind::Client) }
+        Self { span: parent.rpc_child(protocol, method, SpanKind::Client), peer: String::new() }
     }
 
     /// Starts a child of the current span, for a request to the server at `host:port`.
     pub fn to(address: &str, protocol: &'static str, method: &'static str) -> Self {
-        let request = Self::start(&Span::current(), protocol, method);
+        let mut request = Self::start(&Span::current(), protocol, method);
         if request.span.is_sampled() {
             request.span.set_server(address);
+            request.peer = address.to_owned();
         }
         request
+    }
+
+    /// Names the server by its `service.instance.id`.
+    #[must_use]
+    pub fn naming(mut self, instance: &str) -> Self {
+        if self.span.is_sampled() {
+            self.span.set_attribute(names::PEER_INSTANCE, instance.to_owned());
+            self.peer = instance.to_owned();
+        }
+        self
     }
 
     /// Returns the request's span, which is the parent of the server's span.
@@ -63,14 +76,19 @@ impl SentRequest {
     /// Ends the request according to its result, and returns that result. The span gets only the
     /// kind of an error, because the message may quote a user's data.
     pub fn end<T>(self, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        match result.as_ref().map_err(|error| (error, error.downcast_ref::<io::Error>())) {
-            Ok(_) => self.succeed(),
-            Err((_, Some(error))) => self.fail("UNAVAILABLE", &error.kind().to_string()),
-            Err((error, None)) if error.is::<Elapsed>() => {
-                self.fail("DEADLINE_EXCEEDED", "no response arrived in time");
-            }
-            Err(_) => self.fail("UNKNOWN", "the request got no successful response"),
-        }
+        let Err(error) = &result else {
+            self.succeed();
+            return result;
+        };
+        let peer = &self.peer;
+        let (status, reason) = if let Some(error) = error.downcast_ref::<io::Error>() {
+            ("UNAVAILABLE", format!("cannot reach {peer}: {}", error.kind()))
+        } else if error.is::<Elapsed>() {
+            ("DEADLINE_EXCEEDED", format!("{peer} did not respond in time"))
+        } else {
+            ("UNKNOWN", format!("{peer} sent no valid response"))
+        };
+        self.fail(status, &reason);
         result
     }
 
@@ -84,7 +102,10 @@ impl SentRequest {
 
 impl Drop for SentRequest {
     fn drop(&mut self) {
-        self.record_failure("CANCELLED", "no response arrived");
+        if self.span.is_sampled() {
+            let reason = format!("{} had not responded when the call ended", self.peer);
+            self.record_failure("CANCELLED", &reason);
+        }
     }
 }
 

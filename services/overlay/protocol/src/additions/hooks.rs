@@ -27,7 +27,7 @@ impl Overlay {
     }
 
     pub(crate) fn before_forwarding(
-        &self,
+        &mut self,
         request: &NewRequest,
         targets: &mut Vec<Target>,
         report: &mut Report,
@@ -37,6 +37,7 @@ impl Overlay {
         self.add_detours(request, targets, report);
         self.split(request, targets, report);
         self.skip_congested(targets, report);
+        self.note_skipped(request, report);
         self.pass_on_deadline(request, targets);
     }
 

@@ -42,6 +42,12 @@ impl Overlay {
         }
     }
 
+    /// Remembers the neighbors that are missing before anything was sent, for [`Self::skipped`].
+    pub(super) fn note_skipped(&mut self, request: &NewRequest, report: &Report) {
+        let neighbors = report.missing.iter().filter(|it| self.neighbors.contains_key(&it.process));
+        self.skipped.extend(neighbors.map(|missing| (request.id, *missing)));
+    }
+
     /// Reports a part that no neighbor can process. The part is attributed to the first missing
     /// neighbor, or else to this process.
     pub(super) fn report_missing_part(&self, part: Range, report: &mut Report) {

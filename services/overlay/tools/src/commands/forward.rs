@@ -79,7 +79,13 @@ impl Forward {
         if !response.complete && response.missing.iter().any(is_unreachable) && knows_cluster {
             session.progress("`ensemble overlay status` tries each process's address").await;
         }
-        if response.complete { Ok(()) } else { Err(Failure::silent(INCOMPLETE)) }
+        if response.complete {
+            return Ok(());
+        }
+        Err(Failure {
+            summary: Some(problems(&response).join("; ")),
+            ..Failure::silent(INCOMPLETE)
+        })
     }
 
     async fn payload(&self, session: &Session) -> Result<Vec<u8>, Failure> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::etcdserverpb::kv_client::KvClient;
+use rustix::process::Signal;
 use tokio::task::JoinSet;
 use tonic::{Code, Request};
 
@@ -58,6 +59,39 @@ async fn concurrent_writes_through_a_follower_are_each_traced_on_all_members() {
         assert_eq!(writes.count(), members.len(), "{spans:#?}");
         assert!(spans.iter().all(|span| span.error.is_none()), "{spans:#?}");
     }
+}
+
+#[tokio::test]
+async fn paused_follower_is_named_in_traces_and_metrics_until_it_resumes() {
+    let (collector, cluster) = start(3, &LONG_ELECTION_TIMEOUTS).await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let mut client = KvClient::new(cluster.channel(leader).await);
+    let until_reachable = async |count| {
+        let has_count = async || {
+            let address = cluster.nodes.address(leader);
+            let (_, page) = http::request(address, "GET", "/metrics", None).ok()?;
+            let peers = page.lines().filter(|line| line.starts_with("ensemble_peer_reachable"));
+            (peers.filter(|line| line.ends_with(" 1")).count() == count).then_some(())
+        };
+        testing::wait::until(&cluster.nodes[leader], has_count).await;
+    };
+    until_reachable(2).await;
+    cluster.nodes[follower].signal(Signal::STOP);
+    // The first write is sent before the leader can know of the fault, and the second one after.
+    for number in [1, 2] {
+        let (span, trace, _) = caller(number);
+        span.scope(client.put(put("k", "v"))).await.unwrap();
+        let blames_follower = |spans: &[ReceivedSpan]| {
+            let mut failed = spans.iter().filter(|span| span.error.is_some());
+            failed
+                .any(|span| span.attributes["ensemble.peer"] == follower.to_string())
+                .then_some(())
+        };
+        collector.until(&trace, blames_follower).await;
+        until_reachable(1).await;
+    }
+    cluster.nodes[follower].signal(Signal::CONT);
+    until_reachable(2).await;
 }
 
 #[tokio::test]

@@ -33,6 +33,9 @@ impl Span {
 
     /// Reads the context of a call.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Self {
+        if !headers.contains_key("traceparent") && !headers.contains_key("baggage") {
+            return Self::default();
+        }
         let [parent, state, baggage] = HEADERS.map(|name| {
             let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
             values.collect::<Vec<_>>().join(",")

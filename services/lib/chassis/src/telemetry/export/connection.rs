@@ -5,11 +5,12 @@
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use axum::body::Bytes;
-use http::header::HOST;
+use http::header::{HOST, RETRY_AFTER};
 use http::uri::{Authority, PathAndQuery};
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -131,7 +132,7 @@ pub(super) struct HttpClient {
     runtime: Handle,
     idle: Arc<Mutex<Option<SendRequest<Full<Bytes>>>>>,
     /// See [`Self::temporary_failure`]. The exporter says only `network error`.
-    failure: Arc<Mutex<Option<String>>>,
+    failure: Arc<Mutex<Option<(String, Duration)>>>,
 }
 
 impl HttpClient {
@@ -140,8 +141,8 @@ impl HttpClient {
         Self { dialer, runtime: Handle::current(), idle: Arc::default(), failure: Arc::default() }
     }
 
-    /// Returns why the last request failed, if OTLP allows a retry.
-    pub(super) fn temporary_failure(&self) -> Option<String> {
+    /// Returns why the last request failed, and its `Retry-After`, if OTLP allows a retry.
+    pub(super) fn temporary_failure(&self) -> Option<(String, Duration)> {
         self.failure.lock().expect("not poisoned").clone()
     }
 
@@ -189,7 +190,10 @@ impl opentelemetry_http::HttpClient for HttpClient {
             Ok(status) => matches!(status.as_u16(), 429 | 502..=504).then(|| status.to_string()),
             Err(error) => Some(format!("{error:#}")),
         };
-        *self.failure.lock().expect("not poisoned") = failure;
+        let header = result.as_ref().ok().and_then(|response| response.headers().get(RETRY_AFTER));
+        let seconds = header.and_then(|value| value.to_str().ok()?.parse().ok());
+        let retry_after = Duration::from_secs(seconds.unwrap_or(0));
+        *self.failure.lock().expect("not poisoned") = failure.map(|reason| (reason, retry_after));
         Ok(result?)
     }
 }

@@ -106,12 +106,11 @@ impl<E> BackoffExporter<E> {
         loop {
             // An attempt that began before the shutdown is not yet the last one.
             let is_last = self.outages.is_stopping() || deadline <= Instant::now();
+            let started = Instant::now();
             let Err(error) = export().await else { break };
-            let is_temporary = self.on_failure(error.to_string());
-            if is_last || !is_temporary {
-                return Ok(());
-            }
-            self.outages.wait_unless_stopping(backoff.next_delay());
+            let retry_after = self.on_failure(error.to_string(), started);
+            let Some(retry_after) = retry_after.filter(|_| !is_last) else { return Ok(()) };
+            self.outages.wait_unless_stopping(retry_after.clamp(backoff.next_delay(), RETRY_LIMIT));
         }
         let failing_since = self.failing_since.lock().expect("not poisoned").take();
         if self.outages.clear(&self.url)
@@ -122,23 +121,27 @@ impl<E> BackoffExporter<E> {
         Ok(())
     }
 
-    /// Logs the first failure of an outage. Returns whether a retry may succeed.
-    fn on_failure(&self, error: String) -> bool {
+    /// Logs the first failure of an outage. If a retry may succeed, returns how long the
+    /// destination has asked us to wait.
+    fn on_failure(&self, error: String, started: Instant) -> Option<Duration> {
         let temporary = match &self.http_client {
             Some(client) => client.temporary_failure(),
-            None => TEMPORARY_ERRORS.iter().any(|text| error.contains(text)).then(|| error.clone()),
+            None => TEMPORARY_ERRORS
+                .iter()
+                .any(|text| error.contains(text))
+                .then(|| (error.clone(), Duration::ZERO)),
         };
         let mut failing_since = self.failing_since.lock().expect("not poisoned");
         if failing_since.is_none() && self.outages.add(&self.url) {
             let signal = self.signal.name();
             let url = &self.url;
             match &temporary {
-                Some(error) => warn!(%url, %error, "cannot export {signal}; retrying"),
+                Some((error, _)) => warn!(%url, %error, "cannot export {signal}; retrying"),
                 None => warn!(%url, %error, "cannot export {signal}; dropping what is rejected"),
             }
         }
-        failing_since.get_or_insert_with(Instant::now);
-        temporary.is_some()
+        failing_since.get_or_insert(started);
+        temporary.map(|(_, retry_after)| retry_after)
     }
 }
 
