@@ -3,6 +3,9 @@
 global:
   scrape_interval: 5s
   scrape_timeout: 2s
+  evaluation_interval: 5s
+
+rule_files: [alerts.yaml]
 
 scrape_configs:
   # The metrics that roles export to the collector.
@@ -11,24 +14,17 @@ scrape_configs:
     honor_labels: true
     static_configs:
       - targets: ["collector:8889"]
-        # The jobs below scrape the same metrics, so the dashboard leaves out those with this label.
+        # The jobs below scrape the same metrics, so this label tells the two copies apart.
         labels: { via: collector }
 
   # The metrics that each process serves. The targets of a system that does not run are down.
+  - job_name: console
+    static_configs:
+      - targets: ["console:8080"]
   - job_name: overlay
     static_configs:
-      - targets: ["host-1:50051"]
-        labels: { process: A }
-      - targets: ["host-1:50052"]
-        labels: { process: B }
-      - targets: ["host-2:50053"]
-        labels: { process: C }
-      - targets: ["host-1:50054"]
-        labels: { process: D }
-      - targets: ["host-2:50055"]
-        labels: { process: E }
-      - targets: ["host-2:50056"]
-        labels: { process: F }
+      - targets: ["host-1:50051", "host-1:50052", "host-1:50054"]
+      - targets: ["host-2:50053", "host-2:50055", "host-2:50056"]
   - job_name: raft
     static_configs:
       - targets: ["raft-1:50071", "raft-2:50072", "raft-3:50073", "raft-4:50074", "raft-5:50075"]
@@ -62,8 +58,6 @@ scrape_configs:
   - job_name: tasks
     static_configs:
       - targets: ["tasks-master:50061", "tasks-master-2:50065"]
-  - job_name: tasks-workers
-    static_configs:
       - targets: ["tasks-worker-1:50062", "tasks-worker-2:50063", "tasks-worker-3:50064"]
   - job_name: tokenring
     static_configs:

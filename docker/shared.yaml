@@ -39,6 +39,7 @@ services:
       dockerfile_inline: |
         FROM prom/prometheus:v3.7.3
         COPY --chmod=555 prometheus.yaml /etc/prometheus.yaml
+        COPY --chmod=555 alerts.yaml /etc/alerts.yaml
     command: [--config.file=/etc/prometheus.yaml, --storage.tsdb.path=/prometheus]
     ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
     volumes: ["prometheus:/prometheus"]
@@ -57,6 +58,8 @@ services:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_BASIC_ENABLED: "false"
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      # Lets visitors open Explore, which shows the traces. They still cannot save anything.
+      GF_USERS_VIEWERS_CAN_EDIT: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/provisioning/dashboards/ensemble.json
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_PLUGINS_PREINSTALL_DISABLED: "true"

@@ -1,80 +1,31 @@
-"""Runs the queries of the Grafana dashboard on a Prometheus that scrapes real processes."""
+"""Runs the queries of Grafana's dashboards on a Prometheus that scrapes real processes.
+test_diagnosis.py checks the first dashboard with each system."""
 
-import json
-import math
 import re
 import subprocess
-import urllib.parse
-import urllib.request
 
-import pytest
-
-from support import cli, programs, topology
-from support.topology import ROOT
+from support import cli, prometheus, topology
+from support.prometheus import dashboard, fetch, series
 from support.wait import TIMEOUT, wait_until
 
-CONFIG = (ROOT / "docker/prometheus.yaml").read_text()
-PANELS = json.loads((ROOT / "docker/grafana/dashboards/ensemble.json").read_text())["panels"]
 RAFT_NODES = {f"raft-{number}" for number in range(1, 6)}
-# The role that clients talk to, in the systems whose roles also send requests to each other.
-CLIENT_ROLES = {"broker": "broker", "chord": "chord-node", "pipeline": "pipeline-source"}
 
 
-def fetch(url: str, **parameters: str) -> dict:
-    with urllib.request.urlopen(
-        f"{url}?{urllib.parse.urlencode(parameters)}", timeout=TIMEOUT
-    ) as body:
-        return json.load(body)
-
-
-def series(prometheus: str, expression: str, legend: str) -> dict[str, float]:
-    """The current values of a query, by the legend that Grafana would show."""
-    query = expression.replace("$__rate_interval", "1m")
-    results = fetch(f"{prometheus}/api/v1/query", query=query)["data"]["result"]
-    legend = legend.replace("{{", "{").replace("}}", "}")
-    values = {legend.format(**each["metric"]): float(each["value"][1]) for each in results}
-    assert len(values) == len(results), f"several series have the same legend: {results}"
-    return {name: value for name, value in values.items() if not math.isnan(value)}
-
-
-def dashboard(prometheus: str, *topics: str) -> dict[str, dict[str, float]]:
-    """The values of the panels with one of these words in their title. Every query needs data."""
-    shown: dict[str, dict[str, float]] = {}
-    for panel in PANELS:
-        if topics and not any(topic in panel["title"] for topic in topics):
-            continue
-        for target in panel["targets"]:
-            values = series(prometheus, target["expr"], target["legendFormat"])
-            assert values, f"{panel['title']}: no data for {target['expr']}"
-            shown.setdefault(panel["title"], {}).update(values)
-    return shown
-
-
-def assert_shows_five_raft_nodes(shown: dict[str, dict[str, float]]) -> None:
-    assert shown["Requests per role"]["raft-node"] > 0
-    for title in ("Raft: term", "Raft: leader", "Raft: lag"):
-        assert len(shown[title]) == len(RAFT_NODES), title
+def assert_shows_five_raft_nodes(url: str) -> None:
+    assert dashboard(url, "ensemble")["Requests"].keys() >= RAFT_NODES
+    shown = dashboard(url, "raft")
+    for title, values in shown.items():
+        assert len(values) == len(RAFT_NODES), title
     assert sum(shown["Raft: leader"].values()) == 1
-
-
-@pytest.fixture
-def prometheus(docker, tmp_path):
-    """The URL of a new Prometheus, which scrapes local processes at the ports of the containers."""
-    (tmp_path / "prometheus.yml").write_text(re.sub(r'"[\w-]+:(?=\d)', '"127.0.0.1:', CONFIG))
-    address = f"127.0.0.1:{programs.free_port()}"
-    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]
-    command = [programs.find("prometheus"), *options, f"--web.listen-address={address}"]
-    with programs.Process(tmp_path / "prometheus.log", *command):
-        yield f"http://{address}"
 
 
 def test_prometheus_scrapes_every_process_that_the_console_watches():
     nodes = topology.config()["services"]["console"]["environment"]["CONSOLE_NODES"]
-    targets = set(re.findall(r'"([\w-]+:\d+)"', CONFIG)) - {"collector:8889"}
-    assert targets == set(re.findall(r"=([\w-]+:\d+)", nodes))
+    targets = set(re.findall(r'"([\w-]+:\d+)"', prometheus.CONFIG.read_text()))
+    assert targets - {"collector:8889", "console:8080"} == set(re.findall(r"=([\w-]+:\d+)", nodes))
 
 
-def test_every_query_of_the_dashboard_returns_data(prometheus, tmp_path):
+def test_every_query_of_the_dashboards_returns_data(docker, tmp_path):
     def ensemble(command: str) -> int:
         options = {"cwd": tmp_path, "capture_output": True, "timeout": TIMEOUT}
         return subprocess.run([cli.PROGRAM, *command.split()], **options).returncode
@@ -84,50 +35,29 @@ def test_every_query_of_the_dashboard_returns_data(prometheus, tmp_path):
         assert ensemble("tasks list") == 0
         # The master lacks this method, and UNIMPLEMENTED counts as an error of the server.
         assert ensemble("text --endpoints 127.0.0.1:50061 reverse abc") != 0
-        shown = dashboard(prometheus)
-        assert_shows_five_raft_nodes(shown)
-        requests, errors = shown["Requests per role"], shown["Errors per role"]
-        assert 0 < errors["task-master"] < requests["task-master"]
+        assert_shows_five_raft_nodes(url)
+        assert dashboard(url, "tasks")
+        shown = dashboard(url, "ensemble")
+        assert 0 < shown["Errors"]["tasks-master"] < shown["Requests"]["tasks-master"]
         return True
 
-    with cli.up("raft", tmp_path):
+    with prometheus.running(tmp_path) as url, cli.up("raft", tmp_path):
         assert ensemble("up tasks --detach") == 0
-        wait_until("the dashboard shows the requests", request_and_query, interval=1)
-        # `target_info` has the resource attributes, by which a collector tells the nodes apart.
-        nodes = series(prometheus, 'target_info{job="raft"}', "{{service_instance_id}}")
-        assert nodes.keys() == RAFT_NODES
-
-
-@pytest.mark.parametrize("system", topology.SYSTEMS)
-def test_dashboard_shows_the_traffic_of_the_console(prometheus, tmp_path, monkeypatch, system):
-    services = topology.config("--env-file", "docker/collector.env")["services"]
-    monkeypatch.setenv("CONSOLE_TRAFFIC", services["console"]["environment"]["CONSOLE_TRAFFIC"])
-
-    def shows_rate_errors_and_duration() -> bool:
-        shown = dashboard(prometheus, "per role")
-        busy = [role for role, rate in shown["Requests per role"].items() if rate > 0]
-        assert busy
-        assert system not in CLIENT_ROLES or CLIENT_ROLES[system] in busy, shown
-        assert shown["Errors per role"].keys() >= set(busy)
-        assert any(shown["Duration per role"].get(f"{role} p99", 0) > 0 for role in busy)
-        return True
-
-    with cli.up(system, tmp_path):
-        wait_until(f"the dashboard shows {system}", shows_rate_errors_and_duration, interval=1)
+        wait_until("the dashboards show the requests", request_and_query, interval=1)
 
 
 def test_collector_profile_shows_raft_with_the_public_images(public_images, containers):
     options = [*topology.file("raft"), "--env-file", "docker/collector.env"]
     topology.compose(*options, "build", "collector", "prometheus", "grafana")
     topology.compose(*options, "up", "--detach", "--no-build")
-    grafana, jaeger = "http://127.0.0.1:3000", "http://127.0.0.1:16686"
-    # Through Grafana, without a login, which also tests its data source.
-    prometheus = f"{grafana}/api/datasources/proxy/uid/prometheus"
+    grafana = "http://127.0.0.1:3000"
+    # Through Grafana, without a login, which also tests its data sources.
+    url, jaeger = (f"{grafana}/api/datasources/proxy/uid/{uid}" for uid in ("prometheus", "jaeger"))
 
     def shows_raft() -> bool:
         assert fetch(f"{grafana}/api/dashboards/uid/ensemble")["dashboard"]["panels"]
-        assert_shows_five_raft_nodes(dashboard(prometheus, "per role", "Raft"))
-        pushed = series(prometheus, 'etcd_server_is_leader{via="collector"}', "{{instance}}")
+        assert_shows_five_raft_nodes(url)
+        pushed = series(url, 'etcd_server_is_leader{via="collector"}', "{{instance}}")
         assert pushed.keys() == RAFT_NODES
         assert sum(pushed.values()) == 1
         traces = fetch(f"{jaeger}/api/traces", service="raft-node")["data"]

@@ -45,8 +45,8 @@ def test_compose_archive_needs_no_compiler_and_no_other_file(files, published, t
         assert "mem_limit" in service, name
         if build := service.get("build"):
             # The collectors only add their configuration to a public image.
-            [copied] = re.findall(r"COPY \S+ (\S+)", build["dockerfile_inline"])
-            assert pathlib.Path(build["context"], copied).exists(), name
+            for copied in re.findall(r"COPY \S+ (\S+)", build["dockerfile_inline"]):
+                assert pathlib.Path(build["context"], copied).exists(), name
 
 
 def test_command_line_knows_the_roles_of_the_compose_archive(files, tmp_path):

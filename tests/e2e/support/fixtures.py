@@ -23,6 +23,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--pull", action="store_true", help="also run tests that pull public images")
 
 
+def each_system(*, smoke: list[str]):
+    """Runs a test once for each system, and makes it a smoke test for some of them."""
+    marks = dict.fromkeys(smoke, pytest.mark.smoke)
+    rows = [pytest.param(name, marks=marks.get(name, ())) for name in topology.SYSTEMS]
+    return pytest.mark.parametrize("system", rows)
+
+
 def is_smoke_run(config: pytest.Config) -> bool:
     """Whether only the smoke tests run, because no option, word or path selects others."""
     return not any(config.getoption(name) for name in ("--all", "keyword", "file_or_dir", "lf"))
@@ -139,7 +146,7 @@ def exported_spans(docker, tmp_path, monkeypatch):
     """Runs rotel, and makes the next local cluster send example requests and export to it. Returns
     a function that lists the spans so far."""
     grpc, http = (f"127.0.0.1:{programs.free_port()}" for _ in range(2))
-    options = ["--otlp-grpc-endpoint", grpc, "--otlp-http-endpoint", http, *rotel.PRINT_ALL]
+    options = ["--otlp-grpc-endpoint", grpc, "--otlp-http-endpoint", http, *rotel.PRINT_SPANS]
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"http://{grpc}")
     monkeypatch.setenv("CONSOLE_TRAFFIC", "on")
     with programs.Process(tmp_path / "rotel.log", rotel.program(), "start", *options) as collector:

@@ -9,13 +9,10 @@ from collections.abc import Iterable
 
 from support import topology
 
-PRINT_ALL = [
-    *["--exporter", "blackhole", "--debug-log-verbosity", "detailed"],
-    *["--debug-log", "traces", "--debug-log", "metrics", "--debug-log", "logs"],
-]
+PRINT_SPANS = ["--exporter=blackhole", "--debug-log-verbosity=detailed", "--debug-log=traces"]
 OPTIONS = [
     *["--otlp-grpc-endpoint", "0.0.0.0:4317", "--otlp-http-endpoint", "127.0.0.1:4318"],
-    *PRINT_ALL,
+    *[*PRINT_SPANS, "--debug-log=metrics", "--debug-log=logs"],
 ]
 # The kind of span that must be the parent of each receiving kind.
 SENDERS = {"SERVER": "CLIENT", "CONSUMER": "PRODUCER"}
@@ -32,6 +29,11 @@ class Span:
     kind: str
     service: str
     instance: str
+    # In seconds.
+    start: float
+    duration: float
+    # The status message, if the span has failed.
+    error: str | None
     attributes: dict[str, str] = dataclasses.field(repr=False)
 
 
@@ -76,11 +78,14 @@ def spans(lines: Iterable[str]) -> list[Span]:
             kind=fields["Kind"].removeprefix("SPAN_KIND_"),
             service=resource.get("service.name", ""),
             instance=resource.get("service.instance.id", ""),
+            start=int(fields["Start time"]) / 1e9,
+            duration=(int(fields["End time"]) - int(fields["Start time"])) / 1e9,
+            error=fields["Status message"] if "ERROR" in fields["Status code"] else None,
             attributes={**resource, **attributes},
         )
         for resource, fields, attributes in records(lines, "Span")
         # The last span may still be incomplete.
-        if "Status code" in fields
+        if "Status message" in fields
     ]
 
 

@@ -26,6 +26,9 @@ exporters:
   # node has its own series. The other resource attributes are labels of `target_info`.
   prometheus:
     endpoint: 0.0.0.0:8889
+    # Three export intervals. By default, a series that has ended keeps its last value for five
+    # minutes, which is long enough to raise a false alert.
+    metric_expiration: 15s
   # Jaeger stores no logs. This prints one line for each record.
   debug:
     verbosity: normal

@@ -7,7 +7,10 @@ configMapGenerator:
     files: [config.yaml]
   # Every pod reads its OTEL_* variables from the ConfigMap with this name.
   - name: ensemble-telemetry
-    literals: ["OTEL_EXPORTER_OTLP_ENDPOINT=http://collector:4317"]
+    literals:
+      - OTEL_EXPORTER_OTLP_ENDPOINT=http://collector:4317
+      # In milliseconds. It must be shorter than `metric_expiration` in config.yaml.
+      - OTEL_METRIC_EXPORT_INTERVAL=5000
     options:
       disableNameSuffixHash: true
 patches:

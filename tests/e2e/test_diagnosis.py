@@ -1,0 +1,159 @@
+"""Breaks one process at a time under the console's example traffic, and finds that process from
+nothing but Prometheus's alerts and the spans that rotel has received."""
+
+import collections
+import json
+import statistics
+import time
+
+from support import cli, prometheus, rotel, topology
+from support.fixtures import each_system
+from support.wait import wait_until
+
+# For each fault: the command that injects it, the one that ends it, and the alerts that it raises.
+FAULTS = [
+    ("fault delay {} --min-ms 400 --max-ms 400", "fault heal", {"ProcessSlow"}),
+    ("fault partition {}", "fault heal", {"ProcessUnreachable"}),
+    ("fault pause {}", "fault heal", {"ProcessUnreachable", "ProcessDown"}),
+    ("kill {} --for 600", "start {}", {"ProcessUnreachable", "ProcessDown"}),
+]
+# The victim is normally the process that receives the most hops. The overlay's is a team leader,
+# because its faults also cut off a healthy worker, which must not get the blame.
+VICTIMS = {"overlay": "overlay-e"}
+# These are broken too. Requests avoid a missing worker, so only the alerts have to find it.
+WORKERS = {"broker": "broker-gcd", "pipeline": "pipeline-worker-2", "tasks": "tasks-worker-2"}
+SLOW_SECONDS = 0.25
+
+
+def processes() -> set[str]:
+    services = json.loads(cli.ensemble("ps", "--json"))["services"]
+    return {each["service"] for each in services} - {"console"}
+
+
+def alerts(url: str, since: float) -> list[dict[str, str]]:
+    """The labels of all alerts that have fired since a point in time."""
+    query = f'ALERTS{{alertstate="firing"}}[{int((time.time() - since) * 1000) + 1}ms]'
+    results = prometheus.fetch(f"{url}/api/v1/query", query=query)["data"]["result"]
+    return [result["metric"] for result in results]
+
+
+def hops_by_link(url: str, spans: list[rotel.Span], since: float) -> dict[tuple, list]:
+    """The sending spans since a point in time, by their sender and their receiver."""
+    hops = rotel.hops(spans)
+    # A client knows only the address, but other traces and scrapes show who responds there.
+    owners = {sender.attributes.get("server.port"): receiver.instance for sender, receiver in hops}
+    scraped = prometheus.series(
+        url, "last_over_time(ensemble:reporter[1h])", "{{instance}}:{{reporter}}"
+    )
+    owners.update(target.split(":")[1:] for target in scraped)
+    links = collections.defaultdict(list)
+    for span in spans:
+        owner = owners.get(span.attributes.get("server.port", ""))
+        peer = span.attributes.get("ensemble.peer.instance", owner)
+        if peer and span.start >= since and span.kind in rotel.SENDERS.values():
+            links[span.instance, peer].append(span)
+    return links
+
+
+def blamed_by_traces(url: str, spans: list[rotel.Span], since: float, is_slow: bool) -> set[str]:
+    """The processes that take part in the most lost hops, or in the most links that have slowed
+    down. A receiver gets more of the blame than its sender."""
+    fastest = {}
+    for span in spans:
+        if span.error is None and span.kind in rotel.SENDERS.values():
+            fastest[span.name] = min(span.duration, fastest.get(span.name, span.duration))
+    arrived = {sender.id for sender, _ in rotel.hops(spans)}
+    scores = collections.Counter()
+    for (sender, receiver), hops in hops_by_link(url, spans, since).items():
+        delay = statistics.median(hop.duration - fastest.get(hop.name, 0) for hop in hops)
+        # A peer that rejects a hop may only be suffering from the fault, as when it lacks a quorum.
+        lost = [hop for hop in hops if hop.error and (sender == "console" or hop.id not in arrived)]
+        weight = delay > SLOW_SECONDS if is_slow else len(lost)
+        scores += {sender: 0 if sender == "console" else 2 * weight, receiver: 3 * weight}
+    return {name for name, score in scores.items() if score == max(scores.values())}
+
+
+def is_healthy(url: str) -> bool:
+    """Asserts that no alert about a process or a link is even pending."""
+    query = 'ensemble:link_ok == 0 or ALERTS{process!=""}'
+    problems = prometheus.series(url, query, "{{alertname}} {{check}} {{reporter}} {{peer}}")
+    assert not problems
+    return True
+
+
+def shows_every_process(url: str, names: set[str]) -> bool:
+    shown = prometheus.dashboard(url, "ensemble")
+    busy = {name for name, rate in shown["Requests"].items() if rate > 0}
+    # One of the pipeline's masters is a standby, which has no work.
+    assert names - busy in (set(), {"pipeline-master-1"}, {"pipeline-master-2"})
+    assert busy <= shown["Errors"].keys()
+    assert {f"{name} p99" for name in busy} <= shown["Duration"].keys()
+    assert {f"console to {name}" for name in names} <= shown["Round trips"].keys()
+    return True
+
+
+def diagnose(url: str, spans, victim: str, fault: tuple, is_alone: bool) -> None:
+    inject, repair, expected = fault
+    if is_alone:
+        # To Prometheus, a job without a live target is a system that isn't running.
+        expected = expected - {"ProcessDown"}
+    inject = inject.format(victim)
+    since = time.time()
+    cli.ensemble(*inject.split())
+
+    def is_found() -> bool:
+        fired = alerts(url, since)
+        assert expected <= {each["alertname"] for each in fired if each.get("process") == victim}
+        # Chord notices a closed connection at once, and routes the next request around that node.
+        if victim not in WORKERS.values() and not inject.startswith("kill chord"):
+            is_slow = "ProcessSlow" in expected
+            blamed = blamed_by_traces(url, spans(), since, is_slow)
+            assert victim in blamed
+            # If requests cross only one slow link, in both directions, its two ends look alike.
+            assert len(blamed) <= (2 if is_slow else 1), blamed
+        return True
+
+    wait_until(f"`{inject}` is diagnosed", is_found, interval=0.5)
+    cli.ensemble(*repair.format(victim).split())
+    wait_until(f"the cluster recovers from `{inject}`", lambda: is_healthy(url), interval=0.5)
+    fired = alerts(url, since)
+    print(f"{inject}: {time.time() - since:.0f} s, {[each['alertname'] for each in fired]}")
+    assert [each for each in fired if each.get("process", victim) != victim] == [], inject
+
+
+@each_system(smoke=["overlay"])
+def test_alerts_and_traces_name_the_faulty_process(exported_spans, tmp_path, system):
+    catalog = [json.loads(line)["system"] for line in cli.ensemble("list", "--json").splitlines()]
+    assert sorted(catalog) == topology.SYSTEMS
+    started = time.time()
+    with prometheus.running(tmp_path, speedup=6) as url, cli.up(system, tmp_path):
+        names = processes()
+        wait_until("every process reports work", lambda: shows_every_process(url, names), 0.5)
+        wait_until("all links are up", lambda: is_healthy(url), interval=0.5)
+        hops = wait_until("requests are traced", lambda: rotel.hops(exported_spans()))
+        assert [span for span in exported_spans() if span.error is not None] == []
+        assert alerts(url, started) == []
+
+        [(busiest, _)] = collections.Counter(span.instance for _, span in hops).most_common(1)
+        for victim in filter(None, [VICTIMS.get(system, busiest), WORKERS.get(system)]):
+            for fault in FAULTS:
+                diagnose(url, exported_spans, victim, fault, is_alone=len(names) == 1)
+        assert [span for span in exported_spans() if span.error == ""] == [], "no reason is given"
+
+
+def test_no_alert_fires_in_ten_minutes_of_healthy_traffic(docker, tmp_path, monkeypatch):
+    monkeypatch.setenv("CONSOLE_TRAFFIC", "on")
+    started = time.time()
+    with prometheus.running(tmp_path) as url, cli.up(topology.SYSTEMS[0], tmp_path):
+        # One at a time, because starting them all at once under traffic overloads a small machine.
+        for system in topology.SYSTEMS[1:]:
+            cli.ensemble("up", system, "--detach")
+        names = processes()
+        wait_until("every process reports work", lambda: shows_every_process(url, names), 5)
+        for _ in range(60):
+            time.sleep(10)
+            assert alerts(url, started) == []
+        # Silence proves nothing if the traffic has stopped or a rule cannot be evaluated.
+        assert shows_every_process(url, names)
+        groups = prometheus.fetch(f"{url}/api/v1/rules")["data"]["groups"]
+        assert {rule["health"] for group in groups for rule in group["rules"]} == {"ok"}
