@@ -27,8 +27,9 @@ export const serviceDot = (service) =>
 /**
  * The sender's and receiver's spans have the same name, so this marks the sender's with an arrow.
  */
-function destination({ id, kind, attributes }, spans) {
+function destination({ id, kind, name, attributes }, spans) {
   if (kind !== "client" && kind !== "producer") return "";
+  if (text(name).endsWith(` to ${text(attributes["ensemble.peer"])}`)) return " →";
   const receiver = spans.find((each) => each.parent === id)?.node;
   return ` → ${truncate(text(receiver ?? attributes["ensemble.peer"]), 14)}`.trimEnd();
 }

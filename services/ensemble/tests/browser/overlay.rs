@@ -111,10 +111,10 @@ fn traces(page: &Page) {
         "a waterfall of the console and all six processes",
         "const names = [...document.querySelectorAll('#waterfall .span-name b')]
            .map((each) => each.textContent);
-         return names.length === 13 && [...new Set(names)].sort().join('') === 'ABCDEFconsole';",
+         return names.length === 17 && [...new Set(names)].sort().join('') === 'ABCDEFconsole';",
         &[],
     );
-    page.expect_text("#waterfall", "Request → B");
+    page.expect_text("#waterfall", "Forward to B →");
     page.click("#waterfall li:nth-child(6) .span-row");
     page.expect_text("#span-detail", "overlay-team-leader");
     page.click("#trace-export");
