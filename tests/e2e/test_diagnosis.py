@@ -104,9 +104,12 @@ def diagnose(url: str, spans, victim: str, fault: tuple, is_alone: bool) -> None
     def is_found() -> bool:
         fired = alerts(url, since)
         assert expected <= {each["alertname"] for each in fired if each.get("process") == victim}
-        # Chord notices a closed connection at once, and routes the next request around that node.
-        if victim not in WORKERS.values() and not inject.startswith("kill chord"):
-            is_slow = "ProcessSlow" in expected
+        is_slow = "ProcessSlow" in expected
+        if victim.startswith("chord") and not is_slow:
+            # Chord may route around a node before any hop fails. The node that takes over names it.
+            reasons = [span.error for span in spans() if span.error and span.start >= since]
+            assert any(victim in reason for reason in reasons), reasons
+        elif victim not in WORKERS.values():
             blamed = blamed_by_traces(url, spans(), since, is_slow)
             assert victim in blamed
             # If requests cross only one slow link, in both directions, its two ends look alike.
@@ -116,6 +119,14 @@ def diagnose(url: str, spans, victim: str, fault: tuple, is_alone: bool) -> None
     wait_until(f"`{inject}` is diagnosed", is_found, interval=0.5)
     cli.ensemble(*repair.format(victim).split())
     wait_until(f"the cluster recovers from `{inject}`", lambda: is_healthy(url), interval=0.5)
+    if victim.startswith("chord"):
+        # Until the node has its keys back, the next fault would affect no request.
+        healed = time.time()
+        wait_until(
+            f"{victim} serves requests again",
+            lambda: sum(span.instance == victim and span.start > healed for span in spans()) > 10,
+            interval=0.5,
+        )
     fired = alerts(url, since)
     print(f"{inject}: {time.time() - since:.0f} s, {[each['alertname'] for each in fired]}")
     assert [each for each in fired if each.get("process", victim) != victim] == [], inject
