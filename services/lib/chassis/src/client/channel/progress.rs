@@ -14,7 +14,7 @@ use crate::base::clock::{Stopwatch, sleep};
 
 /// The kernel's buffers hide the progress of a request, so its transfer is assumed to take this
 /// long per byte. That is 1 Mbit/s: half of the slowest link that we support.
-pub const TIME_PER_BYTE: Duration = Duration::from_micros(8);
+pub(crate) const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 /// Smaller messages take no time worth counting, in bytes.
 const LARGE_BYTES: usize = 64 << 10;
 
