@@ -36,6 +36,8 @@ const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// A process that takes longer to answer a ping is reported as unreachable.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// If a ping leaves this late, the console is overloaded, and would mostly time its own delay.
+const PING_LATENESS_LIMIT: Duration = Duration::from_millis(25);
 /// The shortest time between two views of a node.
 const VIEW_INTERVAL_MS: u32 = 50;
 /// The longest time between two views, used in large clusters.
@@ -247,12 +249,18 @@ impl Watcher {
     /// other witness.
     async fn ping(&self, channel: Channel) {
         let mut client = ObserveServiceClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
+        let mut due = Instant::now();
         loop {
+            tokio::time::sleep_until(due).await;
             let sent = Instant::now();
             match timeout(PING_TIMEOUT, client.ping(PingRequest {})).await {
                 Ok(Ok(response)) => {
                     let status = self.reachability.peer(&response.get_ref().instance);
-                    status.record_round_trip(sent.elapsed());
+                    if sent - due < PING_LATENESS_LIMIT {
+                        status.record_round_trip(sent.elapsed());
+                    } else {
+                        status.set_reachable(true);
+                    }
                     *self.status() = status;
                 }
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
@@ -261,7 +269,7 @@ impl Watcher {
                 }
                 Ok(Err(_)) | Err(_) => self.report_unreachable(),
             }
-            tokio::time::sleep(PING_INTERVAL).await;
+            due = Instant::now() + PING_INTERVAL;
         }
     }
 

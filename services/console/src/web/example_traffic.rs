@@ -27,6 +27,8 @@ use crate::supervisor::{self, Process, Request, Status};
 const ACTION: &str = "ensemble.action";
 /// The pause between a response and that client's next request.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The pause grows with a larger cluster, so that all systems together don't overload a laptop.
+const PAUSE_PER_PROCESS: Duration = Duration::from_millis(40);
 /// A system has started when all its known nodes have served for this many milliseconds.
 const SETTLED_MS: u64 = 3_000;
 /// It also counts as started when any node has served for this long.
@@ -69,7 +71,8 @@ async fn send_in_turn(console: &Console, commands: &Commands, client: usize) {
     let system = commands.definition().get_name().to_owned();
     let mut has_started = false;
     for line in commands.examples.traffic[client].iter().cycle() {
-        tokio::time::sleep(PAUSE).await;
+        let processes = console.state().nodes.len() as u32;
+        tokio::time::sleep(PAUSE.max(PAUSE_PER_PROCESS * processes)).await;
         while !is_due(console, &system, &mut has_started) || is_stopping(console, &system).await {
             tokio::time::sleep(PAUSE).await;
         }
