@@ -68,8 +68,9 @@ pub(crate) async fn start(arguments: &Arguments, context: &Context) -> Result<Ex
 async fn add_missing(arguments: &Arguments, context: &Context) -> Result<()> {
     let directory = context.directory()?;
     let state = control::state(&directory).await?.filter(|state| state.host.is_none());
+    let Some(state) = state else { return Ok(()) };
     // Stopped services can start even if their Compose file is gone.
-    let (Some(state), Ok(topology)) = (state, context.topology()) else { return Ok(()) };
+    let Ok(topology) = context.topology() else { return Ok(()) };
     for target in &arguments.targets {
         let name = target.trim_end_matches(":all");
         let system = system_of(name).filter(|system| state.systems().contains(*system));

@@ -107,6 +107,8 @@ struct State {
     reported_addresses: BTreeMap<NodeId, String>,
     /// The nodes that reject this one, and why.
     rejected_by: BTreeMap<NodeId, String>,
+    /// The members that this node rejects, because they have returned without their data.
+    replaced: BTreeSet<NodeId>,
 }
 
 impl Membership {
@@ -222,6 +224,8 @@ impl Membership {
                 name_nodes(&unmet),
                 advice::start("raft", "raft-node")
             )
+        } else if let Some(id) = unlinked.iter().find(|id| state.replaced.contains(id)) {
+            format!("waits for a majority, but {}", other_directory(*id, address))
         } else if unlinked.is_empty() {
             let members = state.configuration.members.values().map(|member| &*member.address);
             let list = advice::client("raft member list", &Vec::from_iter(members).join(","));
@@ -252,6 +256,7 @@ impl Membership {
         let mut state = lock(&self.state);
         let members = &state.configuration.clone().members;
         state.met.insert(peer.id, details.identity);
+        state.replaced.remove(&peer.id);
         state.clusters.peers.insert(peer.id, details.founders);
         state.addresses.insert(peer.id, peer.address.clone());
         state.addresses.retain(|id, _| members.contains_key(id));
@@ -402,6 +407,7 @@ impl Hooks for LinkChecks {
         }
         let recorded = lock(&membership.state).recorded.get(&peer.id).copied();
         if recorded.is_some_and(|known| known != theirs.identity) {
+            lock(&membership.state).replaced.insert(peer.id);
             return Err(rejection(OTHER_DIRECTORY, other_directory(peer.id, &node.address)));
         }
         if is_replaced {

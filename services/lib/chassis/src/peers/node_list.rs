@@ -22,7 +22,9 @@ const JSON_EXAMPLE: &str = r#"{"l1": "127.0.0.1:5001", "l2": "127.0.0.1:5002"}"#
 pub fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     // Some Windows editors begin a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
-    let entries = if text.trim_start().starts_with('{') {
+    let is_json = text.trim_start().starts_with('{');
+    let form = if is_json { r#""NAME": "HOST:PORT""# } else { "NAME=HOST:PORT" };
+    let entries = if is_json {
         parse_json(text).with_context(|| format!("expected JSON such as {JSON_EXAMPLE}"))?
     } else {
         let entries = text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
@@ -34,12 +36,12 @@ pub fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     for (id, (name, address)) in (1..).zip(entries) {
         ensure!(
             !name.is_empty() && name.chars().all(is_in_name),
-            "'{name}' is not a valid node name; expected NAME=HOST:PORT, with a name such as node-1"
+            "'{name}' is not a valid node name; expected {form}, with a name such as node-1"
         );
         ensure!(
             is_address(&address) && address.chars().all(is_in_address),
-            "node {name} has the invalid address '{address}'; expected NAME=HOST:PORT, with a \
-             port from 1 to 65535 and a comma between nodes"
+            "node {name} has the invalid address '{address}'; expected {form}, with a port from 1 \
+             to 65535 and a comma between nodes"
         );
         nodes.push(Peer { id: NodeId(id), name, address });
     }
@@ -136,6 +138,7 @@ mod tests {
             (r#"{"a": "x:1"} {"b": "x:2"}"#, "expected JSON such as"),
             (r#"{"a": {"x": 1}}"#, "expected JSON such as"),
             (r#"{"a": "x:1", "a": "x:2"}"#, "node a is listed twice"),
+            (r#"{"a": "x"}"#, r#"expected "NAME": "HOST:PORT""#),
             ("my node=x:1", "'my node' is not a valid node name"),
             ("a\tx:1\tb\tx:2", "node a has the invalid address"),
             ("x:1\nx:2", "'x:1' is not a valid node"),

@@ -53,6 +53,12 @@ async fn node_without_its_data_must_rejoin_as_a_new_member() {
         cluster.wait_for_replication().await;
     }
     load.end().await;
+    // The survivor must not tell the user to start nodes that are running.
+    for id in [1, 2] {
+        cluster.wipe(id);
+        cluster.run(id);
+    }
+    until_logged(&cluster.nodes[3], "waits for a majority, but node").await;
 }
 
 #[tokio::test]
