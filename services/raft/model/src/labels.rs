@@ -9,6 +9,11 @@ use simulator::{Label, list};
 
 type Fields = Vec<(&'static str, String)>;
 
+// The colors of messages. The drawing uses all the others for terms.
+const ELECTION: u8 = 3;
+const DATA: u8 = 4;
+const HEARTBEAT: u8 = 6;
+
 /// The role, and the terms of the entries in memory. A bar follows the last applied entry.
 pub(crate) fn describe_node(raft: &Raft) -> String {
     let View { role, term, first, last, applied, .. } = raft.view();
@@ -108,48 +113,53 @@ pub(crate) fn label(message: &Message) -> Label {
                 ("lastLogTerm", last_log.term.0),
             ]);
             if *pre_vote {
-                request("PreVote", 5, "pre-vote?", fields)
+                request("PreVote", ELECTION, "pre-vote?", fields)
             } else {
-                request("RequestVote", 3, "vote?", fields)
+                request("RequestVote", ELECTION, "vote?", fields)
             }
         }
         Message::RequestVoteResponse(RequestVoteResponse { term, vote_granted, pre_vote }) => {
             let fields =
                 vec![("term", term.0.to_string()), ("voteGranted", vote_granted.to_string())];
-            let (kind, color) =
-                if *pre_vote { ("PreVote response", 5) } else { ("RequestVote response", 3) };
-            response(kind, color, if *vote_granted { "yes" } else { "no" }, fields)
+            let kind = if *pre_vote { "PreVote response" } else { "RequestVote response" };
+            response(kind, ELECTION, if *vote_granted { "yes" } else { "no" }, fields)
         }
         Message::AppendEntries(append) => match (append.entries.first(), append.entries.last()) {
             (Some(first), Some(last)) => request(
                 "AppendEntries",
-                4,
+                DATA,
                 &entries(first.index.0, last.index.0),
                 append_fields(append),
             ),
-            _ => Label { is_routine: true, ..request("Heartbeat", 6, "", append_fields(append)) },
+            _ => Label {
+                is_routine: true,
+                ..request("Heartbeat", HEARTBEAT, "", append_fields(append))
+            },
         },
         Message::AppendEntriesResponse(reply) => append_response(reply),
         Message::InstallSnapshot(chunk) => {
-            request("InstallSnapshot", 2, "snapshot", chunk_fields(chunk))
+            request("InstallSnapshot", DATA, "snapshot", chunk_fields(chunk))
         }
         Message::InstallSnapshotResponse(reply) => response(
             "InstallSnapshot response",
-            2,
+            DATA,
             "",
             numbers([("term", reply.term.0), ("nextChunk", reply.next_chunk)]),
         ),
         Message::TimeoutNow { term } => {
-            request("TimeoutNow", 7, "take over", numbers([("term", term.0)]))
+            request("TimeoutNow", ELECTION, "take over", numbers([("term", term.0)]))
         }
         Message::Propose(..) | Message::ReadIndex(_) | Message::ConfChange(..) => {
-            request("Forwarded request", 1, "request", vec![("content", format!("{message:?}"))])
+            request("Forwarded request", DATA, "request", vec![("content", format!("{message:?}"))])
         }
         Message::ProposeRejected(..)
         | Message::ReadIndexResponse(..)
-        | Message::ConfChangeResponse(..) => {
-            response("Forwarded response", 1, "response", vec![("content", format!("{message:?}"))])
-        }
+        | Message::ConfChangeResponse(..) => response(
+            "Forwarded response",
+            DATA,
+            "response",
+            vec![("content", format!("{message:?}"))],
+        ),
     }
 }
 
@@ -185,7 +195,7 @@ fn append_response(AppendEntriesResponse { term, outcome, .. }: &AppendEntriesRe
             "no".to_owned()
         }
     };
-    Label { is_routine: outcome.is_ok(), ..response("AppendEntries response", 4, &text, fields) }
+    Label { is_routine: outcome.is_ok(), ..response("AppendEntries response", DATA, &text, fields) }
 }
 
 fn append_fields(append: &AppendEntries) -> Fields {

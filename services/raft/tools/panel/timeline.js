@@ -137,10 +137,8 @@ export class Timeline {
           terms.set(each.term, known ? [Math.min(known[0], x1), Math.max(known[1], x2)] : [x1, x2]);
         }
         const width = Math.max(1, x2 - x1);
-        const style = { "--color": `var(--s${termColor(each.term)})` };
-        shapes.push(
-          svg("rect", { class: kindOf(each), style, x: x1, y, width, height: lane - 3, rx: 2 }),
-        );
+        const look = { class: kindOf(each), "data-color": termColor(each.term) };
+        shapes.push(svg("rect", { ...look, x: x1, y, width, height: lane - 3, rx: 2 }));
       }
     });
     let nextLabelX = 0;
