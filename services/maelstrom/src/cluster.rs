@@ -78,6 +78,11 @@ impl Cluster {
         self.journal.recording.begin_step(now_us, &self.names[node], id).context(CANNOT_RECORD)
     }
 
+    /// As in real time, the message counts as delivered, and only the page shows that it was lost.
+    pub(crate) fn record_unread(&mut self, now_us: u64, id: u64) -> Result<()> {
+        self.journal.recording.add_drop(now_us, id, "the kill fault").context(CANNOT_RECORD)
+    }
+
     pub(crate) fn record_state(&mut self, now_us: u64, node: usize, step: &StepLine) -> Result<()> {
         let Some(state) = step.state else { return Ok(()) };
         let added =

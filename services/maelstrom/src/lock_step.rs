@@ -33,6 +33,11 @@ pub trait Nodes {
     /// Kills a node between two steps.
     fn kill(&mut self, node: usize) -> impl Future<Output = ()>;
 
+    /// Observes that a node was killed before it read the delivered message with this id.
+    fn record_unread(&mut self, _now_us: u64, _id: u64) -> Result<()> {
+        Ok(())
+    }
+
     /// Gives a node the line that begins a step.
     fn begin_step(&mut self, node: usize, line: &str);
 
@@ -225,8 +230,8 @@ impl<N: Nodes> Simulation<'_, N> {
             self.host.step(Duration::from_micros(self.now_us), failure);
         }
         self.nodes.kill(node).await;
-        for unread in state.inbox.into_iter().filter_map(|event| event.message) {
-            self.nodes.record(self.now_us, self.host, Effect::Dropped(unread, "the kill fault"))?;
+        for id in state.inbox.iter().filter_map(Event::id) {
+            self.nodes.record_unread(self.now_us, id)?;
         }
         Ok(())
     }

@@ -282,9 +282,8 @@ fn numbers(text: &str) -> Result<Numbers, &'static str> {
     let mut numbers = BTreeSet::new();
     for range in text.split(',').filter(|_| text != "none") {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (Ok(first), Ok(last)) = (first.parse::<u32>(), last.parse()) else {
-            return Err(expected);
-        };
+        let first: u32 = first.parse().or(Err(expected))?;
+        let last = last.parse().or(Err(expected))?;
         numbers.extend((first..=last).take(NUMBERS_LIMIT + 1).map(u64::from));
         if last < first || NUMBERS_LIMIT < numbers.len() {
             return Err(expected);

@@ -161,6 +161,10 @@ impl Nodes for Processes<'_> {
         }
     }
 
+    fn record_unread(&mut self, now_us: u64, id: u64) -> Result<()> {
+        self.cluster.record_unread(now_us, id)
+    }
+
     fn begin_step(&mut self, node: usize, line: &str) {
         let node = self.nodes[node].as_mut().expect("the node is running");
         node.process.write(line);
