@@ -15,7 +15,7 @@ while read -r line; do
   field src; src=$value; field dest; me=$value; field msg_id; id=$value; field type
   if [ "$value" = '"broadcast"' ]; then
     count=$((count + 1))
-    echo "</script><img src=x> number $count" >&2
+    echo "--></template><img src=x> number $count" >&2
     send '"n0"' '"heartbeat","id":18446744073709551615'
   fi
   [ "$value" = '"heartbeat"' ] || send "$src" "${value%?}_ok\",\"in_reply_to\":$id,\"messages\":[]"
@@ -75,7 +75,7 @@ fn step_with_logs_and_states(page: &Page) {
     page.expect_gone(".states [data-changed]");
     page.press(keys::RIGHT);
     page.expect_text("#sentence", "receives broadcast");
-    page.expect_text("#log [aria-current]", "</script><img src=x> number 1");
+    page.expect_text("#log [aria-current]", "--></template><img src=x> number 1");
     page.expect_text(".states [data-changed]", "1");
     page.expect_text("#step", "0 → 1");
     page.expect_text("#step", "18446744073709551615");

@@ -21,7 +21,7 @@ const LOG_LIMIT = 20_000;
 const LOG_PREVIEW_LIMIT = 400;
 const MESSAGES_LIMIT = 50;
 
-const run = new RecordedRun(byId("recording").textContent);
+const run = new RecordedRun(byId("recording").content.firstChild.data);
 
 /** Spaces the steps evenly, because messages may take no time at all. Hidden steps take no room. */
 class StepDiagram extends Diagram {

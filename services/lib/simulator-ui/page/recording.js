@@ -189,11 +189,12 @@ class Reader {
   }
 
   actor(name) {
-    if (!this.actors.has(name)) {
-      this.actors.set(name, new Actor());
-      this.steps[0].statuses[laneOf(name)] ??= "up";
-    }
-    return this.actors.get(name);
+    return this.actors.get(name) ?? this.addActor(name);
+  }
+
+  addActor(name) {
+    this.steps[0].statuses[laneOf(name)] ??= "up";
+    return this.actors.set(name, new Actor()).get(name);
   }
 
   /**

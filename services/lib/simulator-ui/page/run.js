@@ -20,12 +20,13 @@ class Moment {
 
   apply(event) {
     this.index += 1;
-    for (const [node, status] of Object.entries(event.statuses ?? {})) {
+    for (const node in event.statuses) {
+      const status = event.statuses[node];
       this.statuses.set(node, status);
       if (status !== "down") continue;
       for (const [key, timer] of this.timers) if (timer.node === node) this.timers.delete(key);
     }
-    for (const [node, state] of Object.entries(event.states ?? {})) this.states.set(node, state);
+    for (const node in event.states) this.states.set(node, event.states[node]);
     for (const message of event.sent ?? []) this.messages.set(message.id, message);
     for (const [id] of event.ended ?? []) this.messages.delete(id);
     for (const [id, arrives] of event.rescheduled ?? []) {

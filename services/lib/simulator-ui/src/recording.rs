@@ -15,11 +15,12 @@ pub fn recording_page(about: &Value, entries: &str) -> String {
     let shared = ["palette.css", "style.css", "space-time.css"].map(shared_file).concat();
     let own = concat!(include_str!("../page/style.css"), include_str!("../page/recording.css"));
     let script = bundle(FILES, "recording-page.js");
-    // The data must not end its element. A browser would turn a carriage return into a new line.
-    let data = format!("{about}\n{entries}").replace('<', "\\u003c").replace('\r', " ");
+    // A browser parses a comment almost twice as fast as an element's text. The data must not end
+    // the comment, and a carriage return would become a new line.
+    let data = format!("{about}\n{entries}").replace('>', "\\u003e").replace('\r', " ");
     format!(
         "{head}<style>{shared}{own}</style>\n\
-         <script type=\"application/jsonl\" id=\"recording\">{data}</script>\n\
+         <template id=\"recording\"><!--{data}--></template>\n\
          <script type=\"module\">{script}</script>\n\
          </head>{body}"
     )
