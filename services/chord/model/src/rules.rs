@@ -7,9 +7,9 @@ const JOIN_TEXT: &str = "A new node only looks up its successor. Stabilization d
                          (section IV-E.1)";
 const STABILIZE_TEXT: &str = "A node asks its successor for its predecessor, and adopts that node \
                               if it is closer (stabilize, section IV-E.1)";
-const ELECTION_TEXT: &str = "A node serves ids only after a quorum of their previous group, or all \
-                             of its survivors, have elected it and the old lease has expired \
-                             (dynamic voting, Jajodia and Mutchler)";
+const ELECTION_TEXT: &str = "A node serves ids only after a quorum of their previous group has \
+                             elected it and the old lease has expired (dynamic voting, Jajodia \
+                             and Mutchler)";
 const COPY_TEXT: &str = "A key is stored on its owner and the owner's successors. A write needs r \
                          copies (section IV-E.3; Cates, 2003)";
 const COMPARE_TEXT: &str = "The nodes in a group compare their keys and copy any that are missing \
