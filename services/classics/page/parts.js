@@ -1,6 +1,7 @@
 // The parts from which the topics build their pictures.
 
-import { patch, svg, unit } from "/page/dom.js";
+import { svg, unit } from "/page/dom.js";
+import { backdropOf } from "/page/flow.js";
 import { truncate } from "/page/format.js";
 import { clamp } from "/page/values.js";
 import { Details } from "/simulator/plain.js";
@@ -8,15 +9,11 @@ import { Details } from "/simulator/plain.js";
 /** The height that the notes above the nodes take, in rem. */
 const NOTES_HEIGHT = 3;
 
-/** A `Backdrop` that shows the shapes that `draw(scene)` returns. */
-export const backdrop = (draw) =>
-  class {
-    element = svg("g.topic");
-
-    update(scene) {
-      patch(this.element, draw({ ...scene, nodes: scene.nodes.filter((node) => node.state) }));
-    }
-  };
+/** A `Backdrop` that calls `draw(scene)` with only the nodes that have a state. */
+export function backdrop(draw) {
+  const drawKnown = (scene) => draw({ ...scene, nodes: scene.nodes.filter((node) => node.state) });
+  return backdropOf(drawKnown, "g.topic");
+}
 
 /** A `Details` table with only these fields. */
 export const tableOf = (...fields) =>
@@ -42,7 +39,7 @@ export function placeByRole(nodes, area, asks) {
 }
 
 /** One of the two lines of text above the nodes. */
-export const note = ({ area }, line, color, text) =>
+const note = ({ area }, line, color, text) =>
   svg(
     "text.note",
     { x: area.x, y: area.rem * 1.2 * (line + 1), "data-color": color },

@@ -7,10 +7,9 @@ import { element, field, patch, set, setText } from "/page/dom.js";
  * @property {string} name
  * @property {string} label
  * @property {string | number} [value] The default.
- * @property {string} [type] "number", with `min`, `max` and `step`.
+ * @property {string} [type] "number", with `min` and `max`.
  * @property {number} [min]
  * @property {number} [max]
- * @property {number | string} [step]
  * @property {boolean} [optional] Whether it may be empty.
  * @property {(app: any) => any[][]} [options] The values and labels of a select.
  *
@@ -49,10 +48,10 @@ export class ActionForm {
   }
 
   /** @param {Field} definition */
-  createInput({ name, value, type, min, max, step, optional, options }) {
+  createInput({ name, value, type, min, max, optional, options }) {
     if (!options) {
       const required = !optional;
-      return element("input", { name, value, type, min, max, step, required, autocomplete: "off" });
+      return element("input", { name, value, type, min, max, required, autocomplete: "off" });
     }
     const select = element("select", { name });
     const entry = { select, options, value, shown: [], chosen: null };

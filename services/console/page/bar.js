@@ -76,9 +76,7 @@ export class Bar {
 
   update(app, systems) {
     const name = app.view?.name;
-    const failed = [...app.state.guarantees.values()].filter(
-      (each) => each.passed === false,
-    ).length;
+    const failed = [...app.state.guarantees.values()].filter((each) => each.passed === false);
     const tabs = [
       ["overview", "Overview"],
       ["lessons", "Lessons"],
@@ -91,7 +89,7 @@ export class Bar {
         href: key === "overview" ? "#/" : `#/${encodeURIComponent(key)}`,
         "aria-current": key === name && "page",
         "data-tab": key,
-        "data-alarm": key === "guarantees" && failed > 0,
+        "data-alarm": key === "guarantees" && failed.length > 0,
       };
       return element("li", { "data-key": key }, element("a", attributes, label));
     };
@@ -101,7 +99,7 @@ export class Bar {
     this.showGuarantees(app, failed, systems);
     this.recording(app.history);
     const view = tabs.find(([key]) => key === name)?.[1] ?? "Ensemble";
-    document.title = `${failed > 0 ? "● " : ""}${view} · Ensemble console`;
+    document.title = `${failed.length > 0 ? "● " : ""}${view} · Ensemble console`;
   }
 
   connection({ history, announce }) {
@@ -134,22 +132,20 @@ export class Bar {
   showGuarantees(app, failed, systems) {
     const all = [...app.state.guarantees.values()];
     const checked = all.filter((each) => each.passed !== null && systems.includes(each.system));
-    const state = failed > 0 ? "failed" : checked.length > 0 ? "passed" : "inconclusive";
+    const state = failed.length > 0 ? "failed" : checked.length > 0 ? "passed" : "inconclusive";
     const pill = byId("guarantee-summary");
     set(pill, { "data-state": state });
     patch(pill.firstElementChild, icon(STATES[state][0]));
     if (state === "failed" && this.last.guarantee && this.last.guarantee !== state) {
-      const first = all.find((each) => each.passed === false);
-      app.announce(`A guarantee is violated: ${first.title}.`);
+      app.announce(`A guarantee is violated: ${failed[0].title}.`);
     }
     this.last.guarantee = state;
-    const summary =
-      failed > 0
-        ? `${some(failed, "check")} failed`
-        : checked.length > 0
-          ? `${some(checked.length, "check")} passed`
-          : "No guarantees checked";
-    setText(pill.lastElementChild, summary);
+    const summaries = {
+      failed: `${some(failed.length, "check")} failed`,
+      passed: `${some(checked.length, "check")} passed`,
+      inconclusive: "No guarantees checked",
+    };
+    setText(pill.lastElementChild, summaries[state]);
   }
 
   recording(history) {

@@ -55,7 +55,6 @@ export class Panel {
     if (this.root.hidden) return;
     const node = app.state.nodes.get(app.chosen);
     const now = app.now;
-    set(this.root, { "data-panel-node": app.chosen });
     part("body").hidden = !node;
     if (!node) {
       setText(part("title"), app.chosen);

@@ -67,13 +67,9 @@ export class Recording {
     const keep = this.frames.findIndex((frame) => number(frame.at) >= this.to - RETENTION_MS);
     const over = this.weight > WEIGHT_LIMIT ? CHECKPOINT_INTERVAL : 1;
     const total = Math.min(Math.max(keep, over), this.frames.length - 1);
-    let state = this.checkpoints[0];
-    for (const frame of this.frames.slice(0, total)) {
-      state = applyFrame(state, frame);
-      this.weight -= weight(frame);
-    }
+    this.checkpoints = [this.replay(0, total)];
+    for (const frame of this.frames.slice(0, total)) this.weight -= weight(frame);
     this.frames = this.frames.slice(total);
-    this.checkpoints = [state];
   }
 
   /** Returns this recording with earlier history before it. */
@@ -109,19 +105,15 @@ export class Recording {
     const count = this.countAt(at);
     const nearest = Math.floor(count / CHECKPOINT_INTERVAL);
     for (let checkpoint = this.checkpoints.length; checkpoint <= nearest; checkpoint += 1) {
-      let state = this.checkpoints[checkpoint - 1];
-      for (const frame of this.frames.slice(
-        (checkpoint - 1) * CHECKPOINT_INTERVAL,
-        checkpoint * CHECKPOINT_INTERVAL,
-      )) {
-        state = applyFrame(state, frame);
-      }
-      this.checkpoints.push(state);
+      this.checkpoints.push(this.replay(checkpoint - 1, checkpoint * CHECKPOINT_INTERVAL));
     }
-    let state = this.checkpoints[nearest];
-    for (const frame of this.frames.slice(nearest * CHECKPOINT_INTERVAL, count))
-      state = applyFrame(state, frame);
-    return state;
+    return this.replay(nearest, count);
+  }
+
+  /** The state after the first `count` frames, starting from an earlier checkpoint. */
+  replay(checkpoint, count) {
+    const frames = this.frames.slice(checkpoint * CHECKPOINT_INTERVAL, count);
+    return frames.reduce(applyFrame, this.checkpoints[checkpoint]);
   }
 
   /** The content of a saved file. */

@@ -2,7 +2,7 @@
 // URL.
 
 import { fetchJson } from "/page/http.js";
-import { element, field, lead, page, patch, set, setText } from "/page/dom.js";
+import { element, field, lead, page, patch, setText } from "/page/dom.js";
 import { bytes, clock, count, truncate, some, span } from "/page/format.js";
 import { byName, list, number, record, text } from "/page/values.js";
 import { Waterfall, exportTraces, serviceDot } from "./waterfall.js";
@@ -44,10 +44,8 @@ export class TracesView {
     this.rows = element("ol.traces#trace-list");
     this.empty = element("div.empty#traces-empty");
     const filter = element(
-      "form",
+      "form.row.fields#trace-filters",
       {
-        class: "row fields",
-        id: "trace-filters",
         role: "search",
         onsubmit: (event) => {
           event.preventDefault();
@@ -195,7 +193,6 @@ export class TracesView {
         `${count(stats.kept)} kept (${bytes(stats.bytes)}), ` +
         `${count(stats.dropped)} dropped, ${count(stats.invalid)} invalid`,
     );
-    set(this.stats, { "data-dropped": number(stats.dropped) > 0 });
   }
 
   update(app) {

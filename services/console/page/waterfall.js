@@ -194,10 +194,10 @@ export class Waterfall {
     name.style.paddingInlineStart = `${Math.min(each.depth, 14) * 0.6}rem`;
     const label = `${each.service} ${each.node ?? ""} ${each.name}${arrow}`;
     const button = element(
-      "button",
+      "button.span-row",
       {
-        class: "span-row",
         "data-span": each.id,
+        "data-error": each.error !== null,
         "aria-pressed": "false",
         "aria-label": `${label}, ${duration(each.took)}${each.error === null ? "" : ", error"}`,
         onclick: () => this.showDetail(each, button),
@@ -205,7 +205,6 @@ export class Waterfall {
       name,
       element("span.lane", bar, timeLabel),
     );
-    if (each.error !== null) button.dataset.error = "";
     return element("li", button);
   }
 
@@ -215,6 +214,12 @@ export class Waterfall {
     button.setAttribute("aria-pressed", "true");
     const key = nodeOf(each, this.app.state);
     const pair = (name, value) => element("div.leaf", element("dt", name), element("dd", value));
+    const eventRow = ({ at, name }) =>
+      element(
+        "li",
+        element("time.numbers.soft", clock(at, true)),
+        element("span", text(name, "?")),
+      );
     patch(
       this.detail,
       element("h2", truncate(each.name, 120)),
@@ -235,18 +240,7 @@ export class Waterfall {
         ),
       ),
       each.events.length > 0 && element("h3", "Events"),
-      element(
-        "ol.feed",
-        each.events
-          .slice(0, 60)
-          .map((event) =>
-            element(
-              "li",
-              element("time.numbers.soft", clock(event.at, true)),
-              element("span", text(event.name, "?")),
-            ),
-          ),
-      ),
+      element("ol.feed", each.events.slice(0, 60).map(eventRow)),
       key !== null &&
         element(
           "button#span-node",

@@ -78,10 +78,7 @@ export function ring(nodes) {
     members.push({ node, at, view });
   }
   const maxId = members.reduce((max, each) => (each.at > max ? each.at : max), 0n);
-  const size = Math.min(
-    64,
-    bits > 0 ? Math.max(bits, maxId.toString(2).length) : maxId.toString(2).length,
-  );
+  const size = Math.min(64, Math.max(bits, maxId.toString(2).length));
   members.sort((a, b) => (a.at < b.at ? -1 : a.at > b.at ? 1 : byName(a.node.key, b.node.key)));
   for (const each of members) {
     each.angle = angle(each.at, size);

@@ -104,17 +104,11 @@ export class Details {
     setText(this.title, `Reports to the author: ${share}, ${some(messages, "message")}`);
     const order = ([a, one], [b, two]) =>
       number(one.after_us) - number(two.after_us) || byName(a, b);
-    const values = ([name, receipt]) =>
-      number(receipt.round) === 0
-        ? [name, "(author)", "–", "–", number(receipt.sent)]
-        : [
-            name,
-            text(receipt.from),
-            number(receipt.round),
-            span(receipt.after_us),
-            number(receipt.sent),
-          ];
-    const row = (entry) => element("tr", cells(values(entry), "td.numbers"));
+    const row = ([name, { from, round, after_us, sent }]) => {
+      const arrival =
+        number(round) === 0 ? ["(author)", "–", "–"] : [text(from), round, span(after_us)];
+      return element("tr", cells([name, ...arrival, number(sent)], "td.numbers"));
+    };
     patch(this.rows, entries.sort(order).map(row));
   }
 }

@@ -161,15 +161,11 @@ function logs() {
 function outages() {
   if (data.outages.length === 0) return null;
   const worst = Math.max(...data.outages.map((outage) => outage.longest_us), 1);
-  const bars = data.outages.flatMap(({ kind, count: times, longest_us: longest }) => {
-    const bar = element("i");
-    bar.style.width = `${(100 * longest) / worst}%`;
-    return [
-      element("span", kind, element("span.soft", ` ×${times}`)),
-      element("div.bar", bar),
-      element("span", duration(longest)),
-    ];
-  });
+  const bars = data.outages.flatMap(({ kind, count: times, longest_us: longest }) => [
+    element("span", kind, element("span.soft", ` ×${times}`)),
+    element("div.bar", element("i", { style: { width: `${(100 * longest) / worst}%` } })),
+    element("span", duration(longest)),
+  ]);
   return element(
     "section.card",
     element("h2", "Longest outage, by fault"),
@@ -181,16 +177,13 @@ function outages() {
 
 const filter = { names: new Set(), outcomes: new Set() };
 const evidence = new Set(data.results.flatMap((result) => result.operations));
-const clients = [...new Set(operations.map((operation) => operation.client))].toSorted(ascending);
-const byClient = new Map(
-  clients.map((client) => [client, operations.filter((operation) => operation.client === client)]),
-);
+const byClient = Map.groupBy(operations, (operation) => operation.client);
+const clients = [...byClient.keys()].toSorted(ascending);
 const overview = element("canvas#overview", {
   role: "img",
   "aria-label": "Throughput over time. Drag to select a time range.",
 });
-const lanes = element("canvas", {
-  id: "lanes",
+const lanes = element("canvas#lanes", {
   role: "img",
   tabindex: "0",
   "aria-label":
@@ -589,11 +582,7 @@ function timeline() {
       "div.legend",
       legend
         .filter(([name]) => name !== "leader" || hasLeader)
-        .map(([name, color]) => {
-          const item = element("span", name);
-          item.style.setProperty("--color", `var(--${color})`);
-          return item;
-        }),
+        .map(([name, color]) => element("span", { style: { "--color": `var(--${color})` } }, name)),
       data.step > 1
         ? element("em", `Showing one in every ${data.step} successful operations.`)
         : null,

@@ -10,7 +10,7 @@
 // Every scene has `nodes`, a `selection`, `shows(part)` and the result of `arrange`. Every node has
 // a `name`, a `status` and a `state`. The console's live.js and the simulator's app.js add more.
 
-import { element, legend, patch, unit } from "./dom.js";
+import { element, legend, patch, setSize, unit } from "./dom.js";
 import { Stage, arrange } from "./stage.js";
 import { isSameList } from "./values.js";
 
@@ -30,7 +30,7 @@ export class Drawing {
     if (!isSameList(this.inputs, inputs)) {
       this.inputs = inputs;
       this.layout = arrange(scene.nodes, { width, height }, this.module.place);
-      this.stage.resize(width, height);
+      setSize(this.stage.picture, width, height);
     }
     Object.assign(scene, this.layout);
   }

@@ -3,6 +3,16 @@
 import { patch, svg, unit } from "./dom.js";
 import { byName, number } from "./values.js";
 
+/** A `Backdrop` without state, which shows the shapes that `draw(scene)` returns in a group. */
+export const backdropOf = (draw, selector = "g") =>
+  class {
+    element = svg(selector);
+
+    update(scene) {
+      patch(this.element, draw(scene));
+    }
+  };
+
 /** A flow runs from left to right, or from top to bottom in an upright area. */
 export const isUpright = ({ width, height }) => height > width * 1.3;
 

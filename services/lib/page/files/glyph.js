@@ -29,26 +29,6 @@ import { byName, clamp } from "./values.js";
  * @property {boolean} [isSelected]
  */
 
-/** Maps the status of a simulated or tested node to the health that it is drawn with. */
-export const HEALTH_OF_STATUS = { up: "serving", paused: "not_serving", down: "unreachable" };
-
-/**
- * The look of a node that is "up", "paused" or "down".
- * @returns {Look}
- */
-export function statusLook(name, status, look) {
-  const role = status === "up" ? (look.role ?? "") : status;
-  return {
-    ...look,
-    key: name,
-    name,
-    role,
-    health: HEALTH_OF_STATUS[status],
-    faults: status === "paused" ? [["pause", ""]] : [],
-    facts: [name, role, look.detail],
-  };
-}
-
 const ARROWS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 /** The duration of the `disappear` animation in style.css. */
 const FADE_MS = 260;

@@ -107,8 +107,6 @@ export class SpaceTime {
   }
 
   period({ from, to = from, color, text = "" }) {
-    const corner = point(from, 0);
-    const size = point(to - from, this.breadth);
     // The text runs across the lanes, like its band.
     const place = { x: (from + to) / 2, y: 6, "writing-mode": "vertical-rl" };
     const hasRoom = to - from > unit() * 0.8;
@@ -116,8 +114,8 @@ export class SpaceTime {
       "g.period",
       { "data-color": color },
       from === to
-        ? svg("path", { d: `M${xy(corner)}l${xy(size)}` })
-        : svg("rect", { ...corner, width: size.x, height: size.y }),
+        ? svg("path", { d: `M${round(from)} 0l0 ${round(this.breadth)}` })
+        : svg("rect", { x: from, y: 0, width: to - from, height: this.breadth }),
       text && hasRoom ? svg("text", place, text) : null,
     );
   }
@@ -224,9 +222,8 @@ export class SpaceTime {
   }
 
   tag({ lane, at, tag = "", tagAt = at, tagRow = -1 }) {
-    const { x, y } = point(tagAt, this.lanes.get(lane));
-    const baseline = y + unit() * (0.3 + 0.8 * tagRow);
-    return svg("text.step-tag", { x: round(x), y: round(baseline) }, tag);
+    const baseline = this.lanes.get(lane) + unit() * (0.3 + 0.8 * tagRow);
+    return svg("text.step-tag", { x: round(tagAt), y: round(baseline) }, tag);
   }
 }
 

@@ -4,7 +4,7 @@
 // There are two kinds of message. A packet has known send and arrival times, so the caller draws it
 // at a given moment. A flight is only inferred from a change in the views, and animates itself.
 
-import { badge, patch, setSize, svg, unit } from "./dom.js";
+import { badge, patch, svg, unit } from "./dom.js";
 import { Flights } from "./flights.js";
 import { Glyphs } from "./glyph.js";
 import { Packets } from "./packets.js";
@@ -14,7 +14,6 @@ import { clamp } from "./values.js";
 const CROWD = 16;
 /** Above this many nodes, captions have one line instead of two. */
 const FEW = 10;
-const NO_PARTITIONS = new Set();
 
 export class Stage {
   /**
@@ -22,7 +21,7 @@ export class Stage {
    * `owner.chooseMessage(id)` for a packet. `behind` has the SVG layers of the owner.
    * Without `hasKeys`, the arrow keys and Space are left to the page.
    */
-  constructor(owner, { id = null, label, behind = [], hasKeys = true }) {
+  constructor(owner, { id, label, behind, hasKeys = true }) {
     this.glyphs = new Glyphs(owner, hasKeys);
     this.flights = new Flights();
     this.packets = new Packets(this, (message) => owner.chooseMessage?.(message));
@@ -38,22 +37,17 @@ export class Stage {
     );
   }
 
-  resize(width, height) {
-    setSize(this.picture, width, height);
-  }
-
   /**
    * @param {import("./glyph.js").Look[]} nodes
    * @param {object} network
-   * @param {Set<string>} [network.partitions] The blocked links as "from>to". It must be a new set
+   * @param {Set<string>} network.partitions The blocked links as "from>to". It must be a new set
    *   after each change.
    * @param {import("./packets.js").Packet[]} [network.packets]
    * @param {boolean} [network.isMoving] Whether the next moment follows at once.
-   * @param {any[]} [network.others] The `key`, `at` and `radius` of other ends of packets.
    */
-  show(nodes, { partitions = NO_PARTITIONS, packets = [], isMoving = false, others = [] } = {}) {
+  show(nodes, { partitions, packets = [], isMoving = false }) {
     const hasMoved = nodes.some(({ key, at }) => this.looks?.get(key)?.at !== at);
-    this.looks = new Map([...nodes, ...others].map((look) => [look.key, look]));
+    this.looks = new Map(nodes.map((look) => [look.key, look]));
     this.isCrowded = nodes.length > CROWD;
     if (hasMoved || partitions !== this.partitions) this.showPartitions(partitions, nodes.length);
     const mark = (look) => ({ ...look, faults: [...look.faults, ["partition", "partitioned"]] });

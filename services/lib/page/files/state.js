@@ -31,7 +31,7 @@ export const emptyState = () => ({
 });
 
 /** Validates a node and fills in missing fields; null if it is invalid. */
-export function node(raw) {
+function node(raw) {
   const given = record(raw);
   const key = text(given.key);
   if (key === "") return null;

@@ -12,8 +12,10 @@ import { Player } from "./player.js";
 import { Run } from "./run.js";
 import { describeVersion, readSetup } from "./setup.js";
 import { byId, set, setText } from "/page/dom.js";
-import { HEALTH_OF_STATUS } from "/page/glyph.js";
 import { byName } from "/page/values.js";
+
+/** Maps a node's status to the health that it is drawn with. */
+const HEALTH_OF_STATUS = { up: "serving", paused: "not_serving", down: "unreachable" };
 
 export class App {
   /** `exports` is the system's stage.js module. `onMove(isNewRun)` is called after each change. */

@@ -61,6 +61,8 @@ export class Controls {
     const hasModifier = event.ctrlKey || event.metaKey || event.altKey;
     if (hasModifier || !app.scene || document.querySelector("dialog[open]")) return;
     if ((isTyping || isPressing) && event.key !== "Escape") return;
+    const names = app.scene.nodes.map((node) => node.name);
+    const ids = app.scene.messages.map((message) => message.id);
     const action = {
       " ": () => app.togglePlaying(),
       ArrowLeft: () => app.step(-1, event.shiftKey),
@@ -74,21 +76,8 @@ export class Controls {
       "=": () => this.changeSpeed(1),
       "[": () => app.diagram.zoomBy(1.5),
       "]": () => app.diagram.zoomBy(1 / 1.5),
-      n: () =>
-        app.select({
-          node: after(
-            app.scene.nodes.map((node) => node.name),
-            app.selection?.nodes?.[0],
-          ),
-        }),
-      m: () =>
-        app.scene.messages.length > 0 &&
-        app.select({
-          message: after(
-            app.scene.messages.map((message) => message.id),
-            app.selection?.message,
-          ),
-        }),
+      n: () => app.select({ node: after(names, app.selection?.nodes?.[0]) }),
+      m: () => ids.length > 0 && app.select({ message: after(ids, app.selection?.message) }),
       c: () => app.select({ code: true }),
       f: toggleFullScreen,
       "?": () => byId("keys").showModal(),

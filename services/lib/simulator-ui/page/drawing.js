@@ -3,7 +3,6 @@
 
 import { progressOf } from "./run.js";
 import { unit } from "/page/dom.js";
-import { statusLook } from "/page/glyph.js";
 import { Drawing } from "/page/drawing.js";
 import { clamp } from "/page/values.js";
 
@@ -62,14 +61,22 @@ export class Picture {
     });
   }
 
-  lookOf({ name, status }, own, timer, scene) {
+  lookOf({ name, status, health }, own, timer, scene) {
     const left = timer ? (timer.due - scene.time) / (timer.due - timer.armed || 1) : 0;
-    return statusLook(name, status, {
+    const role = status === "up" ? (own.role ?? "") : status;
+    const detail = scene.shows("captions") ? own.detail : "";
+    return {
       ...own,
-      detail: scene.shows("captions") ? own.detail : "",
+      key: name,
+      name,
+      health,
+      role,
+      detail,
+      faults: status === "paused" ? [["pause", ""]] : [],
+      facts: [name, role, detail],
       timer: scene.shows("timers") ? clamp(left, 0, 1) : 0,
       isActing: scene.event.node === name,
       isSelected: scene.selection?.nodes?.includes(name),
-    });
+    };
   }
 }

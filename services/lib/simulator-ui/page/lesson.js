@@ -3,7 +3,7 @@
 // untrusted and is only ever shown as text.
 
 /** Joins lines into paragraphs, which are separated by empty lines. Each list item is one too. */
-export const paragraphsOf = (narration) =>
+const paragraphsOf = (narration) =>
   narration
     .join("\n")
     .split(/\n\n+|\n(?=- )/)

@@ -42,6 +42,7 @@ class Page {
     this.simulation = simulation;
     this.following = following;
     this.ask = (query) => ask(simulation.system, query);
+    this.record = (script, from, to) => this.ask({ script, from, to });
     this.app = new App(simulation, module, (isBeforeAction) => this.onMove(isBeforeAction));
     byId("lesson").onchange = ({ target }) => {
       target.blur();
@@ -107,8 +108,7 @@ class Page {
       if (goal !== null && !invariants.includes(goal))
         throw new Error(`“${goal}” is not an invariant. Choose from: ${invariants.join(", ")}.`);
     }
-    const record = (script, from, to) => this.ask({ script, from, to });
-    const load = (chapters) => new Run(commandsOf(scriptOf(chapters)), record).loadScript();
+    const load = (chapters) => new Run(commandsOf(scriptOf(chapters)), this.record).loadScript();
     await Promise.all(runs.map(load));
   }
 
@@ -177,8 +177,7 @@ class Page {
     document.body.dataset.loading = wanted.has("bug") ? "Searching for a failing run…" : "Loading…";
     try {
       const { script, lesson = null, left = null } = await this.resolve(wanted);
-      const record = (text, from, to) => this.ask({ script: text, from, to });
-      const run = new Run(commandsOf(script), record);
+      const run = new Run(commandsOf(script), this.record);
       // A counterexample opens at its violation.
       const place = wanted.get("at") ?? (wanted.has("bug") ? "end" : null);
       const at = place === "end" ? Infinity : Math.max(0, Math.floor(Number(place)) || 0);

@@ -2,8 +2,8 @@
 // Nodes without clocks have no queues, so their events are listed instead.
 
 import { Queues, idOf } from "./queues.js";
-import { element, patch, svg, table } from "/page/dom.js";
-import { isDown, wire } from "/page/flow.js";
+import { element, patch, table } from "/page/dom.js";
+import { backdropOf, isDown, wire } from "/page/flow.js";
 import { list, number } from "/page/values.js";
 
 const EVENTS_LIMIT = 4;
@@ -21,19 +21,15 @@ export function describe({ state }) {
 export const legend = [["same group", { class: "line-wire" }]];
 
 /** Connects the nodes that count each other as members. */
-export class Backdrop {
-  element = svg("g");
-
-  update({ nodes, places, isCrowded }) {
-    const counts = (one, other) => !isDown(one) && list(one.state?.members).includes(idOf(other));
-    const wires = (one, index) =>
-      nodes
-        .slice(index + 1)
-        .filter((other) => counts(one, other) && counts(other, one))
-        .map((other) => wire(places.get(one.name), places.get(other.name)));
-    patch(this.element, !isCrowded && nodes.map(wires));
-  }
-}
+export const Backdrop = backdropOf(({ nodes, places, isCrowded }) => {
+  const counts = (one, other) => !isDown(one) && list(one.state?.members).includes(idOf(other));
+  const wires = (one, index) =>
+    nodes
+      .slice(index + 1)
+      .filter((other) => counts(one, other) && counts(other, one))
+      .map((other) => wire(places.get(one.name), places.get(other.name)));
+  return !isCrowded && nodes.map(wires);
+});
 
 export class Details {
   constructor() {

@@ -2,7 +2,7 @@
 // with their roles, teams and ports. The simulator shows the last result beside it.
 
 import { element, patch, svg } from "/page/dom.js";
-import { box, isDown, label, shift, wire } from "/page/flow.js";
+import { backdropOf, box, isDown, label, shift, wire } from "/page/flow.js";
 import { count, truncate, words } from "/page/format.js";
 import { clamp, list, number, text } from "/page/values.js";
 
@@ -86,18 +86,14 @@ export function place(nodes, area) {
   return places;
 }
 
-export class Backdrop {
-  element = svg("g");
-
-  update(scene) {
-    const { nodes, area } = scene;
-    const hosts = hostsOf(nodes, area).map((host) => drawHost(host, scene));
-    const edges = nodes.map((one, index) =>
-      nodes.slice(index + 1).map((other) => drawEdge(one, other, scene)),
-    );
-    patch(this.element, hosts, edges);
-  }
-}
+export const Backdrop = backdropOf((scene) => {
+  const { nodes, area } = scene;
+  const hosts = hostsOf(nodes, area).map((host) => drawHost(host, scene));
+  const edges = nodes.map((one, index) =>
+    nodes.slice(index + 1).map((other) => drawEdge(one, other, scene)),
+  );
+  return [hosts, edges];
+});
 
 function drawHost({ id, members, left, right }, { area, places }) {
   const addresses = new Set(members.map((node) => addressOf(node).host));

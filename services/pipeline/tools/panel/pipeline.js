@@ -3,7 +3,7 @@
 
 import { injectFault } from "/page/control.js";
 import { element, patch, setSize, svg, unit, widthOf } from "/page/dom.js";
-import { dot, label, shift, wire, wireKind } from "/page/flow.js";
+import { backdropOf, dot, label, shift, wire, wireKind } from "/page/flow.js";
 import { count, truncate } from "/page/format.js";
 import { inColumn } from "/page/stage.js";
 import { nodesOf } from "/page/state.js";
@@ -96,22 +96,17 @@ export function place(nodes, area) {
   ]);
 }
 
-export class Backdrop {
-  element = svg("g");
-
-  update({ nodes, places }) {
-    const wires = mastersOf(nodes).flatMap((master) => {
-      const isActive = master.name === registryOf(nodes).active;
-      // A standby only sends heartbeats.
-      const isPeer = (node) => (isActive ? roleOf(node) !== "master" : roleOf(node) === "registry");
-      return nodes.filter(isPeer).map((peer) => {
-        const kind = wireKind(master, peer) ?? (isActive ? "active" : null);
-        return wire(places.get(master.name), places.get(peer.name), kind);
-      });
+export const Backdrop = backdropOf(({ nodes, places }) =>
+  mastersOf(nodes).flatMap((master) => {
+    const isActive = master.name === registryOf(nodes).active;
+    // A standby only sends heartbeats.
+    const isPeer = (node) => (isActive ? roleOf(node) !== "master" : roleOf(node) === "registry");
+    return nodes.filter(isPeer).map((peer) => {
+      const kind = wireKind(master, peer) ?? (isActive ? "active" : null);
+      return wire(places.get(master.name), places.get(peer.name), kind);
     });
-    patch(this.element, wires);
-  }
-}
+  }),
+);
 
 /** A lane for each master, with a dot for each result that the registry has accepted. */
 export class Details {

@@ -1,7 +1,7 @@
 // Raft's panel. It adds the messages that can be inferred from the views to the drawing, and shows
 // the logs and a timeline of leaders beside it.
 
-import { element, set, setText, unit } from "/page/dom.js";
+import { element, setText, unit } from "/page/dom.js";
 import { HOP_MS } from "/page/flights.js";
 import { count, some } from "/page/format.js";
 import { Log } from "./log.js";
@@ -84,7 +84,6 @@ export class Details {
     this.timeline.update(app, clamp(room * 0.33, 0.85, 1.5));
     const view = leader ? viewOf(leader) : null;
     const hasSessions = view?.tail.some((entry) => entry.command === SESSION);
-    set(this.facts, { "data-keys": view?.keys || null });
     setText(
       this.facts,
       view
@@ -93,17 +92,17 @@ export class Details {
             `at revision ${count(view.revision)}.` +
             (hasSessions ? " Narrow entries open and close a client's session." : "") +
             (view.isFull ? " The store is full and rejects puts (alarm NOSPACE)." : "")
-        : unobservedLeader(nodes)
+        : hasUnobservedLeader(nodes)
           ? "The leader does not report its state. A legacy lab server has no log."
           : "Nothing can be committed without a leader.",
     );
   }
 }
 
-/** The leader that all reachable nodes follow, if it reports no view as a lab server does. */
-function unobservedLeader(nodes) {
+/** Whether all reachable nodes follow one leader that reports no view, such as a lab server. */
+function hasUnobservedLeader(nodes) {
   const reachable = nodes.filter((node) => node.health !== "unreachable");
   const [name, ...others] = new Set(reachable.map((node) => text(node.view?.leader)));
   const isObserved = reachable.some((node) => node.name === name);
-  return name && others.length === 0 && !isObserved ? name : null;
+  return Boolean(name) && others.length === 0 && !isObserved;
 }

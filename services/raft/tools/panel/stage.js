@@ -3,8 +3,8 @@
 
 import { Log } from "./log.js";
 import { isCandidate, leaderOf, termColor, termLegend, viewOf, votersOf } from "./terms.js";
-import { isDown, wire } from "/page/flow.js";
-import { patch, svg } from "/page/dom.js";
+import { backdropOf, isDown, wire } from "/page/flow.js";
+import { svg } from "/page/dom.js";
 import { truncate } from "/page/format.js";
 import { arrange, placeOnCircle } from "/page/stage.js";
 import { clamp, text as textOf } from "/page/values.js";
@@ -59,14 +59,10 @@ export function place(nodes, area) {
   return placeOnCircle(nodes, area);
 }
 
-export class Backdrop {
-  element = svg("g");
-
-  update(scene) {
-    const lines = scene.nodes.map((node) => drawLineToLeader(node, scene));
-    patch(this.element, svg("g", lines), scene.run && drawClient(scene));
-  }
-}
+export const Backdrop = backdropOf((scene) => {
+  const lines = scene.nodes.map((node) => drawLineToLeader(node, scene));
+  return [svg("g", lines), scene.run && drawClient(scene)];
+});
 
 function drawLineToLeader(node, { nodes, places }) {
   const view = viewOf(node);

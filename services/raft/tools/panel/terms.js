@@ -10,12 +10,8 @@ const parsedViews = new WeakMap();
 
 /** The Raft view of a node with defaults for missing fields. */
 export function viewOf(node) {
-  let view = parsedViews.get(node);
-  if (view === undefined) {
-    view = read(node);
-    parsedViews.set(node, view);
-  }
-  return view;
+  if (!parsedViews.has(node)) parsedViews.set(node, read(node));
+  return parsedViews.get(node);
 }
 
 function read(node) {

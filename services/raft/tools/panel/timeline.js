@@ -3,7 +3,7 @@
 
 import { element, legend, patch, set, setSize, svg, unit, widthOf } from "/page/dom.js";
 import { clock, truncate } from "/page/format.js";
-import { clamp } from "/page/values.js";
+import { byName, clamp } from "/page/values.js";
 import { Terms, termColor, termLegend } from "./terms.js";
 
 const DURATIONS = [
@@ -117,9 +117,7 @@ export class Timeline {
     const left = (this.left = size * 3);
     const lane = size * laneRem;
     const x = (at) => left + clamp((at - from) / this.duration, 0, 1) * (width - left);
-    const bands = this.terms
-      .between(from, to)
-      .sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
+    const bands = this.terms.between(from, to).sort(([a], [b]) => byName(a, b));
     const top = size * 1.7;
     const height = top + bands.length * lane + size * 1.6;
     const shapes = [];
@@ -132,17 +130,14 @@ export class Timeline {
       for (const each of segments) {
         if (each.role === "gone") continue;
         const [x1, x2] = [x(each.from), x(each.to)];
-        if (each.role === "leader") {
-          const known = terms.get(each.term);
-          terms.set(each.term, known ? [Math.min(known[0], x1), Math.max(known[1], x2)] : [x1, x2]);
-        }
+        if (each.role === "leader") terms.set(each.term, Math.min(x1, terms.get(each.term) ?? x1));
         const width = Math.max(1, x2 - x1);
         const look = { class: kindOf(each), "data-color": termColor(each.term) };
         shapes.push(svg("rect", { ...look, x: x1, y, width, height: lane - 3, rx: 2 }));
       }
     });
     let nextLabelX = 0;
-    for (const [term, [x1]] of [...terms].sort((a, b) => a[1][0] - b[1][0])) {
+    for (const [term, x1] of [...terms].sort((a, b) => a[1] - b[1])) {
       const label = `t${truncate(String(term), 8)}`;
       if (x1 < nextLabelX) continue;
       nextLabelX = x1 + label.length * size * 0.7 + 6;

@@ -1,8 +1,8 @@
 // Draws the masters facing their workers, and each worker's running commands. In the simulator, a
 // table shows each lease twice, as the worker and the master each measure it.
 
-import { cells, element, patch, setText, svg, table } from "/page/dom.js";
-import { box, label, wire, wireKind } from "/page/flow.js";
+import { cells, element, patch, setText, table } from "/page/dom.js";
+import { backdropOf, box, label, wire, wireKind } from "/page/flow.js";
 import { count } from "/page/format.js";
 import { inColumn } from "/page/stage.js";
 import { clamp, list, number, record } from "/page/values.js";
@@ -61,23 +61,18 @@ export function place(nodes, area) {
   ]);
 }
 
-export class Backdrop {
-  element = svg("g");
-
-  update(scene) {
-    const { nodes, places } = scene;
-    const masters = nodes.filter((node) => !isWorker(node));
-    const connect = (master, worker) => {
-      const kind = wireKind(master, worker) ?? (worker.state?.master === null ? "down" : null);
-      return wire(places.get(master.name), places.get(worker.name), kind);
-    };
-    const shapes = workersOf(nodes).map((worker) => [
-      masters.map((master) => connect(master, worker)),
-      drawCommands(commandsOf(scene, worker), scene.shapes.get(worker.name), scene.area),
-    ]);
-    patch(this.element, shapes);
-  }
-}
+export const Backdrop = backdropOf((scene) => {
+  const { nodes, places } = scene;
+  const masters = nodes.filter((node) => !isWorker(node));
+  const connect = (master, worker) => {
+    const kind = wireKind(master, worker) ?? (worker.state?.master === null ? "down" : null);
+    return wire(places.get(master.name), places.get(worker.name), kind);
+  };
+  return workersOf(nodes).map((worker) => [
+    masters.map((master) => connect(master, worker)),
+    drawCommands(commandsOf(scene, worker), scene.shapes.get(worker.name), scene.area),
+  ]);
+});
 
 /** A row of boxes beside a worker, each with the longest label that fits. */
 function drawCommands(commands, { at, radius, lines }, { width, rem }) {

@@ -148,7 +148,7 @@ export class Details {
     this.count(nodes, workers, app.now);
     const note = "The timeline shows the past, but the tasks and schedules are current.";
     setText(this.note, app.live ? "" : note);
-    if (!this.page || this.overview.hidden) return;
+    if (this.overview.hidden) return;
     this.timeline.update(app, jumped, workers);
     const room = (app.drawingHeight - this.timeline.height) / unit() - (app.live ? 9.5 : 11.5);
     this.latest.setLimit(clamp(Math.floor(room / 1.55), 1, 20));

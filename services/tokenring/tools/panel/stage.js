@@ -2,7 +2,8 @@
 // leases beside it.
 
 import { Leases, clientName, drawMarks, viewOf } from "./leases.js";
-import { patch, svg } from "/page/dom.js";
+import { svg } from "/page/dom.js";
+import { backdropOf } from "/page/flow.js";
 import { onCircle, placeOnCircle } from "/page/stage.js";
 import { list, number } from "/page/values.js";
 
@@ -31,26 +32,21 @@ export function place(nodes, area) {
   return placeOnCircle(ordered, area);
 }
 
-export class Backdrop {
-  element = svg("g.token-ring");
-
-  update({ nodes, places, area, radius }) {
-    const at = (index) => onCircle(index, nodes.length, area);
-    const points = Array.from({ length: 90 }, (_, step) => at((step * nodes.length) / 90));
-    const arrow = (_, index) => {
-      const [tail, tip] = [at(index + 0.49), at(index + 0.51)];
-      const degrees = (Math.atan2(tip.y - tail.y, tip.x - tail.x) * 180) / Math.PI;
-      const transform = `translate(${tip.x} ${tip.y}) rotate(${degrees})`;
-      return svg("path.rim", { d: "M-4 -5l7 5l-7 5", transform });
-    };
-    patch(
-      this.element,
-      svg("polygon.rim", { points: points.map(({ x, y }) => `${x},${y}`).join(" ") }),
-      nodes.map(arrow),
-      nodes.map((node) => drawMarks(node, places.get(node.name), area, radius)),
-    );
-  }
-}
+export const Backdrop = backdropOf(({ nodes, places, area, radius }) => {
+  const at = (index) => onCircle(index, nodes.length, area);
+  const points = Array.from({ length: 90 }, (_, step) => at((step * nodes.length) / 90));
+  const arrow = (_, index) => {
+    const [tail, tip] = [at(index + 0.49), at(index + 0.51)];
+    const degrees = (Math.atan2(tip.y - tail.y, tip.x - tail.x) * 180) / Math.PI;
+    const transform = `translate(${tip.x} ${tip.y}) rotate(${degrees})`;
+    return svg("path.rim", { d: "M-4 -5l7 5l-7 5", transform });
+  };
+  return [
+    svg("polygon.rim", { points: points.map(({ x, y }) => `${x},${y}`).join(" ") }),
+    nodes.map(arrow),
+    nodes.map((node) => drawMarks(node, places.get(node.name), area, radius)),
+  ];
+}, "g.token-ring");
 
 export class Details {
   constructor() {

@@ -1,6 +1,6 @@
 // Draws a transfer's time-sequence diagram, which plots file offsets against time.
 
-import { element, patch, set, setText, svg, unit, widthOf } from "/page/dom.js";
+import { element, legend, patch, set, setText, svg, unit, widthOf } from "/page/dom.js";
 import { age, count } from "/page/format.js";
 
 /** Above this many packets, there is no space for their numbers. */
@@ -17,16 +17,16 @@ export class Sequence {
   }
 
   /**
-   * Draws a file of `size` bytes between the times `from` and `to`, in milliseconds.
+   * Draws a file of `size` bytes from time 0 until `to`, in milliseconds.
    * - `progress`: the bytes that have arrived in order, as [time, bytes].
    * - `losses`: lost datagrams whose bytes are not known, as [time, bytes].
    * - `packets`: {sent, ended, offset, length, label, isLost, isRepeated}.
    */
-  update({ title, size, from, to, progress, losses, packets = [] }) {
+  update({ title, size, to, progress, losses, packets }) {
     const rem = unit();
     const [width, height] = [Math.max(rem * 10, widthOf(this.element)), rem * 11];
     const [left, right, top, bottom] = [rem * 3.8, width - rem, rem * 0.6, height - rem * 1.3];
-    const x = (time) => left + ((right - left) * (time - from)) / (to - from || 1);
+    const x = (time) => left + ((right - left) * time) / (to || 1);
     const y = (bytes) => bottom - ((bottom - top) * bytes) / (size || 1);
     const cross = (time, bytes) =>
       svg("path.sequence-loss", { d: `M${x(time) - 4} ${y(bytes) - 4}l8 8m0 -8l-8 8` });
@@ -57,7 +57,7 @@ export class Sequence {
       svg("path.sequence-axes", { d: `M${left} ${top}V${bottom}H${right}` }),
       tick({ x: ticksX, y: top, dy: "0.35em" }, "end", decimalBytes(size)),
       tick({ x: ticksX, y: bottom, dy: "0.35em" }, "end", "0"),
-      tick({ x: left, y: ticksY }, "start", duration(from)),
+      tick({ x: left, y: ticksY }, "start", duration(0)),
       tick({ x: right, y: ticksY }, "end", duration(to)),
       svg("path.sequence-progress", { d: steps.join("") }),
       packets.map(bar),
@@ -70,14 +70,10 @@ const decimalBytes = (size) => (size < 1e6 ? `${count(size / 1000)} kB` : `${cou
 
 export const duration = (ms) => (ms < 10_000 ? `${Math.round(ms)} ms` : age(ms));
 
-export function sequenceLegend() {
-  const packet = (kind, words) =>
-    element("li", element("i.swatch.block.sequence-packet", { "data-kind": kind }), words);
-  return element(
-    "ul.legend",
-    { "aria-label": "Legend" },
-    [packet("first", "data in flight"), packet("repeated", "retransmitted")],
-    element("li", element("b.sequence-loss", "×"), "lost"),
-    element("li", element("i.swatch.line-progress"), "received in order"),
-  );
-}
+export const sequenceLegend = () =>
+  legend([
+    ["data in flight", { class: "block sequence-packet", "data-kind": "first" }],
+    ["retransmitted", { class: "block sequence-packet", "data-kind": "repeated" }],
+    [[element("b.sequence-loss", "×"), "lost"]],
+    ["received in order", { class: "line-progress" }],
+  ]);

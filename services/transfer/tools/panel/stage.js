@@ -2,8 +2,8 @@
 // time-sequence diagram. All diagrams use the same time scale.
 
 import { Sequence, duration, sequenceLegend } from "./sequence.js";
-import { element, memo, patch, svg } from "/page/dom.js";
-import { box, label, shift, wire, wireKind } from "/page/flow.js";
+import { element, memo, patch } from "/page/dom.js";
+import { backdropOf, box, label, shift, wire, wireKind } from "/page/flow.js";
 import { inColumn } from "/page/stage.js";
 import { number } from "/page/values.js";
 
@@ -42,26 +42,22 @@ export const clientsOf = (server, { places, area }) => ({
   y: places.get(server.name).y,
 });
 
-export class Backdrop {
-  element = svg("g");
-
-  update(scene) {
-    const { nodes, places } = scene;
-    const clients = nodes.filter((node) => !isServer(node));
-    const drawPaths = (server) => {
-      const end = places.get(server.name);
-      if (clients.length > 0)
-        return clients.map((node) => wire(places.get(node.name), end, wireKind(node, server)));
-      const at = clientsOf(server, scene);
-      return [
-        wire(at, end, wireKind(server)),
-        box(shift(at, -2, -1.3), shift(at, 2, 1.3), "quiet"),
-        label(at, "clients", "title"),
-      ];
-    };
-    patch(this.element, nodes.filter(isServer).map(drawPaths));
-  }
-}
+export const Backdrop = backdropOf((scene) => {
+  const { nodes, places } = scene;
+  const clients = nodes.filter((node) => !isServer(node));
+  const drawPaths = (server) => {
+    const end = places.get(server.name);
+    if (clients.length > 0)
+      return clients.map((node) => wire(places.get(node.name), end, wireKind(node, server)));
+    const at = clientsOf(server, scene);
+    return [
+      wire(at, end, wireKind(server)),
+      box(shift(at, -2, -1.3), shift(at, 2, 1.3), "quiet"),
+      label(at, "clients", "title"),
+    ];
+  };
+  return nodes.filter(isServer).map(drawPaths);
+});
 
 export class Details {
   constructor() {
@@ -91,7 +87,7 @@ export class Details {
     for (const [name, transfer] of transfers) {
       const status = `${transfer.outcome ?? "running for"} ${duration(transfer.took)}`;
       const title = `${name}, ${protocolOf(transfer)}: ${status}`;
-      this.sequences.get(name).update({ ...transfer, title, from: 0, to });
+      this.sequences.get(name).update({ ...transfer, title, to });
     }
     this.none.hidden = transfers.length > 0;
   }
