@@ -237,9 +237,7 @@ def test_raft_and_chord_keep_their_keys_through_scaling_and_appear_in_the_consol
 
 
 def test_chord_keeps_its_keys_without_any_pods(namespace):
-    namespace.apply("chord")
-    namespace.start_client("chord")
-    namespace.wait_until_ready()
+    deploy(namespace, "chord")
     with Client(namespace, "chord") as client:
         client.check("apply")
         namespace.kubectl("scale", "statefulset/chord", "--replicas=0")

@@ -1,19 +1,18 @@
 """Runs the commands of README.md and k8s/README.md in a real cluster, in namespaces of its own."""
 
 import contextlib
-import json
 import re
 import shlex
 import shutil
 import sys
-import urllib.request
 
 import pytest
 
 from support import cli, manifests, markdown, topology
 from support.kubernetes import Namespace
+from support.prometheus import fetch
 from support.topology import ROOT
-from support.wait import TIMEOUT, wait_until
+from support.wait import wait_until
 
 TEXT = (ROOT / "k8s/README.md").read_text()
 INTRODUCTION, *PARTS = TEXT.split("\n## ")
@@ -116,8 +115,7 @@ def test_jaeger_shows_a_raft_trace_with_the_public_images(public_images, namespa
 
         def has_a_trace_of_all_nodes() -> bool:
             namespace.shell("ensemble raft --endpoints raft:50071 put city Kazan")
-            url = f"http://127.0.0.1:{port}/api/traces?service=raft-node"
-            with urllib.request.urlopen(url, timeout=TIMEOUT) as body:
-                return any(len(trace["processes"]) == 3 for trace in json.load(body)["data"])
+            traces = fetch(f"http://127.0.0.1:{port}/api/traces", service="raft-node")["data"]
+            return any(len(trace["processes"]) == 3 for trace in traces)
 
         wait_until("Jaeger has a trace of all nodes", has_a_trace_of_all_nodes, 1)

@@ -48,19 +48,16 @@ class Host:
         self.environment = {**os.environ, **variables, **HOSTS, "ENSEMBLE_HOME": "cluster"}
         self.process = None
 
+    def options(self, log) -> dict:
+        """The options of a subprocess that writes all of its output to a file."""
+        streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": subprocess.STDOUT}
+        return {"cwd": self.directory, "env": self.environment, **streams}
+
     def run(self, *arguments: str, code: int = 0) -> str:
         """Runs a command that must have this exit code, and returns its output."""
         # A file, because background processes of Windows keep pipes open.
         with tempfile.TemporaryFile("w+") as log:
-            result = subprocess.run(
-                [*self.command, *arguments],
-                cwd=self.directory,
-                env=self.environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                timeout=300,
-            )
+            result = subprocess.run([*self.command, *arguments], timeout=300, **self.options(log))
             log.seek(0)
             output = log.read()
         assert result.returncode == code, f"{arguments}: {output[-1500:]}"
@@ -69,14 +66,8 @@ class Host:
     def start(self) -> None:
         """Starts `ensemble up` for the processes of this host."""
         with (self.directory / "up.log").open("a") as log:
-            self.process = subprocess.Popen(
-                [*self.command, "up", "overlay", "--host", str(self.number)],
-                cwd=self.directory,
-                env=self.environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-            )
+            command = [*self.command, "up", "overlay", "--host", str(self.number)]
+            self.process = subprocess.Popen(command, **self.options(log))
 
     @contextlib.contextmanager
     def running(self, system: str):

@@ -5,11 +5,10 @@ import concurrent.futures
 import json
 import os
 import pathlib
-import subprocess
 
 import pytest
 
-from support import cli, link, topology
+from support import cli, link, programs, topology
 from support.wait import wait_until
 
 NEAR = f"near-{os.getpid()}"
@@ -26,14 +25,13 @@ class Cluster:
 
     def __init__(self, directory: pathlib.Path):
         self.directory = directory
-        self.processes: list[subprocess.Popen] = []
+        self.processes: list[programs.Process] = []
 
     def start(self, role: str, node: int, **settings: str) -> None:
         command = ["ip", "netns", "exec", SIDES[node], cli.build(), "role", role]
-        environment = {"PATH": os.environ["PATH"], **settings}
-        with (self.directory / f"{node}.log").open("w") as log:
-            options = {"cwd": self.directory, "env": environment, "stdout": log, "stderr": log}
-            self.processes.append(subprocess.Popen(command, **options))
+        process = programs.Process(self.directory / f"{node}.log", *command, **settings)
+        process.start()
+        self.processes.append(process)
 
     def run(self, side: str, system: str, *arguments: str, stdin: str = "") -> str:
         options = ["--timeout", "60"]
@@ -59,7 +57,6 @@ def nodes(request, tmp_path):
         yield cluster
         for process in cluster.processes:
             process.kill()
-            process.wait()
 
 
 def test_raft_keeps_its_leader_and_replicates_a_large_value_once(nodes):

@@ -25,8 +25,7 @@ fn advice_in_a_named_cluster_starts_the_peers_that_never_ran() {
 
 #[test]
 fn advice_of_the_broker_starts_its_workers() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["broker", "--nodes", "1"]);
+    let sandbox = Sandbox::running(&["broker", "--nodes", "1"]);
     sandbox.succeed(&["stop", "broker-gcd"]);
     let mut client = Process::spawn(&mut sandbox.command(&words("broker --timeout 60 gcd 4 6")));
     assert!(follow_log(&sandbox, "waits for a worker").contains("broker-gcd"));
@@ -45,8 +44,7 @@ fn advice_of_a_node_that_was_started_by_hand_needs_no_cluster() {
 
 #[test]
 fn advice_of_a_client_keeps_its_endpoints() {
-    let mut server = Sandbox::new();
-    server.up(&["transfer"]);
+    let server = Sandbox::running(&["transfer"]);
     let address = server.address("TRANSFER");
     let client = Sandbox::new();
     let error = client.fail(&["transfer", "--endpoints", &address, "get", "missing"], 1);

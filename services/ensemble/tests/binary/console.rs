@@ -82,6 +82,14 @@ impl Console {
         (status, body)
     }
 
+    /// Waits until the response for a path contains this text, and returns the response.
+    pub(crate) fn wait_for_text(&self, path: &str, text: &str) -> String {
+        eventually(&format!("{path} contains {text}"), || {
+            let (status, body) = self.get(path);
+            (status == 200 && body.contains(text)).then_some(body)
+        })
+    }
+
     /// Posts JSON, and returns the status and the JSON of the response.
     pub(crate) fn post(&self, path: &str, body: &Value) -> (u16, Value) {
         let (status, _, response) = self.request("POST", path, JSON_HEADER, &body.to_string());
@@ -157,10 +165,7 @@ impl Console {
 
 /// Asserts that A's log shows the lost connection to B, and that the log filters work.
 fn assert_has_log(console: &Console) {
-    let log = eventually("the event is in the log", || {
-        let (status, log) = console.get("/logs?node=overlay/A&level=info");
-        (status == 200 && log.contains("lost the connection to B")).then_some(log)
-    });
+    let log = console.wait_for_text("/logs?node=overlay/A&level=info", "lost the connection to B");
     let log: Value = serde_json::from_str(&log).expect("JSON");
     let last = log["last"].as_u64().expect("a number");
     let line = &log["lines"][0];
@@ -173,8 +178,7 @@ fn assert_has_log(console: &Console) {
 
 #[test]
 fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["console"]);
+    let mut sandbox = Sandbox::running(&["console"]);
     let console = Console::of(&sandbox);
     let control = |verb, name| console.post("/control", &json!({ "verb": verb, "name": name }));
     assert_eq!(control("stop", "console").0, 403);
@@ -196,8 +200,7 @@ fn page_starts_a_system_and_lists_the_faults_of_the_terminal() {
     console.wait_for_node("overlay/F", |node| node["process"] == "paused");
     // An event enters the history with the next frame.
     for (node, text) in [("E", "is killed by a user"), ("F", "is paused by a user")] {
-        let event = format!(r#""overlay/{node}","text":"{text}""#);
-        eventually(&event, || console.get("/history").1.contains(&event).then_some(()));
+        console.wait_for_text("/history", &format!(r#""overlay/{node}","text":"{text}""#));
     }
     assert_eq!(control("resume", "overlay-f").0, 200);
     sandbox.wait_until_healthy();
@@ -212,9 +215,7 @@ fn traffic_runs_without_a_browser_and_is_not_listed_as_a_users_action() {
     let console = Console::of(&sandbox);
     let mut events = console.events();
     assert_eq!(events.next().expect("a snapshot")["is_traffic_on"], true);
-    eventually("a request has ended", || {
-        console.get("/traces?text=(traffic)").1.contains("trace_id").then_some(())
-    });
+    console.wait_for_text("/traces?text=(traffic)", "trace_id");
     assert_eq!(console.post("/traffic", &json!({ "is_on": false })).0, 200);
     assert!(events.any(|frame| frame["is_traffic_on"] == false), "other viewers are told");
     let (_, history) = console.get("/history");
@@ -231,17 +232,14 @@ fn traffic_comes_from_several_nodes_and_the_console_outlives_a_system_that_it_st
         let chat = sandbox.succeed(&["multicast", "watch", "--count", "20"]);
         ["ann:", "bob:", "eve:"].iter().all(|name| chat.contains(name)).then_some(())
     });
-    eventually("the third node has a client", || {
-        console.get("/traces?text=--node+3").1.contains("trace_id").then_some(())
-    });
+    console.wait_for_text("/traces?text=--node+3", "trace_id");
     assert_eq!(console.run_cluster_command("down multicast").0, 200);
     assert_eq!(Vec::from_iter(sandbox.pids().into_keys()), ["console"]);
 }
 
 #[test]
 fn console_follows_nodes_that_are_added_by_the_page_or_by_hand() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "1"]);
+    let sandbox = Sandbox::running(&["raft", "--nodes", "1"]);
     let console = Console::of(&sandbox);
     assert_eq!(console.run_cluster_command("scale raft +1").0, 200);
     console.wait_for_node("raft/2", |node| node["process"] == "running");
@@ -262,18 +260,14 @@ fn console_follows_nodes_that_are_added_by_the_page_or_by_hand() {
 
 #[test]
 fn console_observes_runs_commands_and_injects_faults() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&[]);
+    let sandbox = Sandbox::running(&[]);
     let console = Console::of(&sandbox);
     console.wait_until_all_serve();
     let (status, page) = console.get("/");
     assert!(status == 200 && page.contains("<script type=\"module\" src=\""), "{page}");
     console.wait_until_all_are_connected();
     // The history contains the commands of all users.
-    let history = eventually("the command is in the history", || {
-        let (status, history) = console.get("/history?from=0");
-        (status == 200 && history.contains("forward hello")).then_some(history)
-    });
+    let history = console.wait_for_text("/history?from=0", "forward hello");
     let history: Value = serde_json::from_str(&history).expect("JSON");
     assert!(history["frames"].as_array().is_some_and(|frames| !frames.is_empty()), "{history}");
     let partition = json!({ "node": "overlay/A", "fault": "partition", "peers": ["B"] });
@@ -375,8 +369,7 @@ fn console_rejects_malformed_and_unauthorised_requests() {
 
 #[test]
 fn grpc_rejects_requests_from_browsers() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&[]);
+    let sandbox = Sandbox::running(&[]);
     let methods = [
         (sandbox.ports[0], "/ensemble.faults.v1.FaultService/Crash"),
         (sandbox.console[0], "/grpc.health.v1.Health/Check"),

@@ -29,8 +29,7 @@ fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
 
 #[test]
 fn demo_ignores_the_users_cluster_and_settings_and_leaves_nothing_behind() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "1"]);
+    let mut sandbox = Sandbox::running(&["raft", "--nodes", "1"]);
     let before = sandbox.pids();
     let temporary = sandbox.path().join("temporary");
     fs::create_dir(&temporary).expect("created");

@@ -4,8 +4,7 @@ use crate::sandbox::{Sandbox, eventually};
 
 #[test]
 fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft"]);
+    let sandbox = Sandbox::running(&["raft"]);
     let services = sandbox.succeed(&["ps"]);
     let put = |service: &str| {
         let line = services.lines().find(|line| line.starts_with(service)).expect(service);
@@ -35,8 +34,7 @@ fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
 
 #[test]
 fn service_without_peers_is_partitioned_from_its_clients() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["text"]);
+    let sandbox = Sandbox::running(&["text"]);
     for fault in
         [&["partition"][..], &["loss", "--probability", "1"], &["delay", "--min-ms", "59000"]]
     {
@@ -57,8 +55,7 @@ fn wait_for_ps(sandbox: &Sandbox, words: &str) {
 
 #[test]
 fn chord_explains_its_waits_and_forgets_no_node_that_runs() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["chord"]);
+    let sandbox = Sandbox::running(&["chord"]);
     sandbox.succeed(&["chord", "check", "--strict", "--within", "60"]);
     sandbox.succeed(&["fault", "partition", "chord-1,chord-2"]);
     wait_for_ps(&sandbox, "end its injected faults with `ensemble fault heal`");

@@ -208,8 +208,7 @@ fn signal_leaves_an_inconclusive_result_or_none() {
 
 #[test]
 fn test_at_endpoints_leaves_the_store_as_it_was() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "1"]);
+    let sandbox = Sandbox::running(&["raft", "--nodes", "1"]);
     sandbox.succeed(&["raft", "put", "mine", "old"]);
     sandbox.succeed(&["raft", "put", "mine", "new"]);
     let contents =

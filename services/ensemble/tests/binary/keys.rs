@@ -9,8 +9,7 @@ fn stores_have_the_same_verbs_and_exit_codes() {
     for (system, services) in
         [("raft", "raft --nodes 1"), ("chord", "chord --nodes 3"), ("gossip", "gossip-1")]
     {
-        let mut sandbox = Sandbox::new();
-        sandbox.up(&words(services));
+        let sandbox = Sandbox::running(&words(services));
         let words = |line: &'static str| {
             [system, "--timeout=60"].into_iter().chain(line.split(' ')).collect::<Vec<_>>()
         };

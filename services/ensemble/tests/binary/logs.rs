@@ -21,8 +21,7 @@ fn messages(sandbox: &Sandbox) -> Vec<String> {
 
 /// Asserts that the services of a running system log every address that `ensemble env` prints.
 pub(crate) fn assert_all_ports_are_logged(sandbox: &Sandbox, system: &str) {
-    let variables = sandbox.succeed(&["env", "--json"]);
-    let variables: Value = serde_json::from_str(&variables).expect("JSON");
+    let variables = sandbox.json(&["env", "--json"]);
     let variables = variables.as_object().expect("an object").iter();
     let addresses = variables.filter(|(name, _)| name.ends_with("_ADDRESS"));
     let addresses = addresses.collect::<Vec<_>>();
@@ -41,8 +40,7 @@ pub(crate) fn assert_all_ports_are_logged(sandbox: &Sandbox, system: &str) {
 #[test]
 fn every_request_is_logged_or_counted_as_skipped() {
     const REQUESTS: usize = 1_000;
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["primes"]);
+    let sandbox = Sandbox::running(&["primes"]);
     let mut stream = TcpStream::connect(sandbox.address("PRIMES")).expect("connected");
     let hostile = format!("\x1b[2J{}\n", "x".repeat(500));
     stream.write_all((hostile + &"7\n".repeat(REQUESTS - 1)).as_bytes()).expect("sent");
@@ -86,8 +84,7 @@ fn peer_that_has_not_started_is_not_reported_as_lost() {
 
 #[test]
 fn raft_logs_votes_and_keys_but_no_values() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "2"]);
+    let sandbox = Sandbox::running(&["raft", "--nodes", "2"]);
     sandbox.succeed(&["raft", "--timeout=60", "put", "password", "swordfish"]);
     sandbox.wait_for_output("voted for node");
     let output = sandbox.wait_for_output(r#"put "password""#);

@@ -38,8 +38,7 @@ fn every_operation_returns_its_result() {
     let digest = ["overlay", "forward", "--operation", "digest", "--team", "green", "abc"];
     let blake3 = "6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85\n";
     assert_eq!(sandbox.succeed(&digest), blake3);
-    let response = sandbox.succeed(&["overlay", "forward", "--json", "--at", "overlay-e", "hello"]);
-    let response: Value = serde_json::from_str(&response).expect("JSON");
+    let response = sandbox.json(&["overlay", "forward", "--json", "--at", "overlay-e", "hello"]);
     assert_eq!(response["result"], "E|F-processed;D-processed;E-processed");
     assert_eq!(response["complete"], true);
     let tested = sandbox.succeed(&["overlay", "test", "--stress"]);
@@ -48,8 +47,7 @@ fn every_operation_returns_its_result() {
 
 #[test]
 fn commands_find_running_services_without_their_variables() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&[]);
+    let sandbox = Sandbox::running(&[]);
     // Another terminal may not have the variables of `up`.
     let mut command = sandbox.command(&["overlay", "status", "--json"]);
     let output =

@@ -60,9 +60,8 @@ fn detached_cluster_holds_none_of_its_callers_files() {
 
 #[test]
 fn idle_clients_are_not_waited_for_at_shutdown() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["text"]);
-    let address = sandbox.ps()["services"].as_array().unwrap().last().unwrap()["address"].clone();
+    let sandbox = Sandbox::running(&["text"]);
+    let address = sandbox.services().last().unwrap()["address"].clone();
     let mut stalled = TcpStream::connect(address.as_str().unwrap()).unwrap();
     let head = "POST /ensemble.text.v1.TextService/Reverse HTTP/1.1\r\nhost: localhost\r\n\
         content-type: application/grpc\r\ncontent-length: 9\r\nexpect: 100-continue\r\n\r\n";
@@ -228,8 +227,7 @@ fn detached_topology_runs_until_down() {
 #[test]
 fn followed_logs_show_new_lines() {
     use std::io::{BufRead, BufReader};
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&[]);
+    let sandbox = Sandbox::running(&[]);
     let mut command = sandbox.command(&["logs", "ensemble", "--follow"]);
     let mut follower = Process::spawn(command.stdout(std::process::Stdio::piped()));
     let lines = BufReader::new(follower.child.stdout.take().expect("piped")).lines();
@@ -289,8 +287,7 @@ fn each_host_runs_its_processes_at_its_address() {
     one.fail_with(&words("up --host 1 --addresses 0.0.0.0 127.0.0.3"), 1, "host 1's own address");
     one.up(&words("--host 1 --addresses 127.0.0.2 127.0.0.3"));
     let addresses = |sandbox: &Sandbox| -> Vec<String> {
-        let ps = sandbox.ps();
-        let services = ps["services"].as_array().expect("a list").iter();
+        let services = sandbox.services().into_iter();
         services.map(|service| service["address"].as_str().expect("text").to_owned()).collect()
     };
     let at = |host: u8, port: usize| format!("127.0.0.{host}:{}", one.ports[port]);

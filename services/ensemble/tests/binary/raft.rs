@@ -14,9 +14,7 @@ use crate::sandbox::{Sandbox, eventually, send};
 /// Starts a single node, so that a busy machine causes no election, which would leave the outcome
 /// of a write unknown.
 fn start() -> Sandbox {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "1"]);
-    sandbox
+    Sandbox::running(&["raft", "--nodes", "1"])
 }
 
 /// Runs a command with this standard input.
@@ -72,8 +70,7 @@ fn ctrl_c_ends_a_watch_with_success() {
 #[test]
 fn shell_runs_the_commands_of_the_legacy_client() {
     let sandbox = start();
-    let leader = sandbox.succeed(&["raft", "leader", "--json"]);
-    let leader: Value = serde_json::from_str(&leader).expect("JSON");
+    let leader = sandbox.json(&["raft", "leader", "--json"]);
     let address = leader["address"].as_str().expect("text");
     let input = b"setval k v\ngetval k\n";
     let output = run_with_input(&sandbox, &["--endpoints", address, "shell", "--json"], input);
@@ -98,8 +95,7 @@ fn shell_runs_the_commands_of_the_legacy_client() {
 
 #[test]
 fn node_without_a_leader_is_not_healthy() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "2"]);
+    let sandbox = Sandbox::running(&["raft", "--nodes", "2"]);
     let address = sandbox.address("RAFT_1");
     let status = |path| request(&address, "GET", path, None).expect("a response").0;
     eventually("200", || (status("/health") == 200).then_some(()));

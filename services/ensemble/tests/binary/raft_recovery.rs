@@ -149,7 +149,7 @@ fn survivor_becomes_a_cluster_that_a_wiped_node_joins() {
     // The node still runs.
     cluster.sandbox.fail(&recover, 1);
     cluster.nodes.kill(2);
-    let recovered: Value = serde_json::from_str(&cluster.sandbox.succeed(&recover)).unwrap();
+    let recovered = cluster.sandbox.json(&recover);
     assert_eq!([&recovered["node"], &recovered["keys"]], [2, 1]);
     assert!(revision(&recovered) > last, "{recovered}");
 

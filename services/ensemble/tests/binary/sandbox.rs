@@ -103,6 +103,13 @@ impl Sandbox {
         }
     }
 
+    /// Creates a sandbox in which [`Self::up`] has run with these arguments.
+    pub(crate) fn running(arguments: &[&str]) -> Self {
+        let mut sandbox = Self::new();
+        sandbox.up(arguments);
+        sandbox
+    }
+
     /// Sets a variable for all later commands.
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.variables.push((name.to_owned(), value.to_owned()));
@@ -121,8 +128,7 @@ impl Sandbox {
 
     /// The address of a port, by its name in `ensemble env`, such as `RAFT_1`.
     pub(crate) fn address(&self, port: &str) -> String {
-        let variables = self.succeed(&["env", "--json"]);
-        let variables: Value = serde_json::from_str(&variables).expect("JSON");
+        let variables = self.json(&["env", "--json"]);
         variables[format!("ENSEMBLE_{port}_ADDRESS")].as_str().expect("it is there").to_owned()
     }
 
@@ -152,6 +158,11 @@ impl Sandbox {
     /// Runs a command that must succeed, and returns its output.
     pub(crate) fn succeed(&self, arguments: &[&str]) -> String {
         assert_success(arguments, self.run(arguments))
+    }
+
+    /// Runs a command that must succeed, and parses its output.
+    pub(crate) fn json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.succeed(arguments)).expect("JSON")
     }
 
     /// Runs a command that must fail with this exit code, and returns its error.
@@ -213,7 +224,12 @@ impl Sandbox {
 
     /// The output of `ensemble ps --json`.
     pub(crate) fn ps(&self) -> Value {
-        serde_json::from_str(&self.succeed(&["ps", "--json"])).expect("JSON")
+        self.json(&["ps", "--json"])
+    }
+
+    /// The services in `ensemble ps --json`.
+    pub(crate) fn services(&self) -> Vec<Value> {
+        self.ps()["services"].as_array().expect("a list").clone()
     }
 
     /// Waits until there are services, and all of them are healthy.
@@ -227,8 +243,7 @@ impl Sandbox {
             if self.has_starting_service() {
                 return None;
             }
-            let ps = self.ps();
-            let services = ps["services"].as_array()?;
+            let services = self.services();
             let serves =
                 |service: &Value| service["health"] == "SERVING" && service["state"] == "healthy";
             (!services.is_empty() && services.iter().all(serves)).then_some(())
@@ -248,8 +263,7 @@ impl Sandbox {
     }
 
     pub(crate) fn pids(&self) -> BTreeMap<String, u32> {
-        let ps = self.ps();
-        let services = ps["services"].as_array().expect("a list");
+        let services = self.services();
         let name = |service: &Value| service["service"].as_str().expect("a name").to_owned();
         let pid = |service: &Value| service["pid"].as_u64().expect("a process");
         let pid = |service| u32::try_from(pid(service)).expect("a process");
@@ -258,9 +272,7 @@ impl Sandbox {
 
     /// The entry of a service in `ensemble ps --json`.
     pub(crate) fn service(&self, name: &str) -> Value {
-        let ps = self.ps();
-        let services = ps["services"].as_array().expect("a list");
-        services.iter().find(|service| service["service"] == name).expect("it is there").clone()
+        self.services().into_iter().find(|service| service["service"] == name).expect("it is there")
     }
 
     /// Waits until these processes have stopped, and checks that all ports are free.

@@ -1,7 +1,6 @@
 //! Adds, stops, starts and kills the services and systems of a running topology.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -211,8 +210,7 @@ fn every_system_logs_its_ports_and_has_a_status_that_fails_without_a_node() {
         let sandbox = Sandbox::new();
         sandbox.succeed(&["up", system, "--detach", "--timeout=200"]);
         assert_all_ports_are_logged(&sandbox, system);
-        let ps = sandbox.ps();
-        let services = ps["services"].as_array().expect("a list");
+        let services = sandbox.services();
         let is_node = |service: &&serde_json::Value| {
             command::is_of_system(service["role"].as_str().expect("a role"), system)
         };
@@ -230,8 +228,7 @@ fn every_system_logs_its_ports_and_has_a_status_that_fails_without_a_node() {
 
 #[test]
 fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["console"]);
+    let mut sandbox = Sandbox::running(&["console"]);
     assert_eq!(Vec::from_iter(sandbox.pids().keys()), ["console"]);
     sandbox.succeed(&["up", "raft", "text", "--detach"]);
     let logs = sandbox.succeed(&["logs", "raft", "--tail", "1"]);
@@ -266,21 +263,16 @@ fn systems_are_controlled_by_name_and_the_last_one_stops_everything() {
 #[test]
 fn commands_for_containers_name_the_command_of_compose() {
     let mut sandbox = Sandbox::new();
-    sandbox.write(
-        "docker",
-        "#!/bin/sh
-        echo lab raft-1 localhost/ensemble/raft-node:dev running '127.0.0.1:50071->50071/tcp'
-        echo lab raft-2 localhost/ensemble/raft-node:dev exited
-        echo old chord-1 localhost/ensemble/chord-node:dev exited
-        echo shop broker rabbitmq running",
-    );
-    let executable = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(sandbox.path().join("docker"), executable).expect("set");
-    sandbox.set("PATH", &sandbox.path().display().to_string());
+    let containers = [
+        "lab raft-1 localhost/ensemble/raft-node:dev running 127.0.0.1:50071->50071/tcp",
+        "lab raft-2 localhost/ensemble/raft-node:dev exited",
+        "old chord-1 localhost/ensemble/chord-node:dev exited",
+        "shop broker rabbitmq running",
+    ];
+    sandbox.set("CONTAINERS", &containers.join("\n"));
     let advice =
         |verb| format!("raft runs under Docker Compose; use `docker compose -p lab {verb}`\n");
-    // The script cannot run while a new process of another test has a copy of its open file.
-    eventually("ps names Compose", || (sandbox.succeed(&["ps"]) == advice("ps")).then_some(()));
+    assert_eq!(sandbox.succeed(&["ps"]), advice("ps"));
     // Only a published port is known to belong to the containers.
     let health = String::from_utf8(sandbox.run(&["health"]).stdout).expect("text");
     assert!(health.contains("127.0.0.1:50071") && !health.contains("raft-2"), "{health}");

@@ -35,8 +35,7 @@ fn configured_token_is_required_by_clients_and_the_console() {
 
 #[test]
 fn worker_without_a_master_is_not_healthy() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["tasks"]);
+    let sandbox = Sandbox::running(&["tasks"]);
     let is_healthy = || sandbox.run(&["health", "tasks-worker-1"]).status.success();
     sandbox.succeed(&["stop", "tasks-master"]);
     eventually("it is not ready", || (!is_healthy()).then_some(()));
@@ -49,8 +48,7 @@ fn worker_without_a_master_is_not_healthy() {
 
 #[test]
 fn master_stops_after_its_workers_have_finished() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["tasks"]);
+    let sandbox = Sandbox::running(&["tasks"]);
     let started = sandbox.path().join("started");
     let log = sandbox.home().join("logs/tasks-master.log");
     let command = format!("touch {}; sleep 2", started.display());

@@ -33,8 +33,7 @@ fn replicated_put(spans: &[Value]) -> Option<(&Value, &Value)> {
 
 #[test]
 fn write_in_the_console_creates_one_trace() {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft"]);
+    let sandbox = Sandbox::running(&["raft"]);
     let console = Console::of(&sandbox);
     let put = || console.run("raft put greeting hello");
     let (.., id) = eventually("the key is written", || {
@@ -76,9 +75,7 @@ fn write_in_the_console_creates_one_trace() {
         });
         direct.then_some(())
     });
-    eventually("the trace id is in the history", || {
-        console.get("/history?from=0").1.contains(id).then_some(())
-    });
+    console.wait_for_text("/history?from=0", id);
     // A failed command has a trace too.
     let (_, failure, failed) = console.run("text reverse hello");
     let spans = trace(&console, &failed, |spans| spans.len() == 1);

@@ -33,8 +33,7 @@ const COMMANDS: [(&str, &str, &str); 3] = [
 ];
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.expect_text("#overview-summary", "18 nodes in 3 systems, all serving");
     fill_views(page);
     check_guarantees(cluster, page);

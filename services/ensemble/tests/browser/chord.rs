@@ -2,26 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
-
 use crate::cluster::Topology;
 use crate::page::{Page, keys};
 
 const NODES: &str = "[...document.querySelectorAll('#drawing .glyph:not([data-node$=registry])')]";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.visit("chord");
-    page.wait_until(
-        "six nodes on one ring",
-        &format!(
-            "return {NODES}.filter((each) => each.dataset.health === 'serving').length === 6
-               && document.querySelectorAll('#chord-table tr').length === 6
-               && document.querySelectorAll('#drawing .arcs path').length === 6;"
-        ),
-        &[],
-    );
+    page.expect_count("#drawing .glyph[data-health=serving]:not([data-node$=registry])", 6);
+    page.expect_count("#chord-table tr", 6);
+    page.expect_count("#drawing .arcs path", 6);
     page.expect_text("#drawing", "2⁶⁴ ids");
     check_ids(cluster, page);
     run_commands(cluster, page);
@@ -108,9 +99,5 @@ fn check_fingers(page: &Page) {
         &[],
     );
     page.press(keys::ESCAPE);
-    page.wait_until(
-        "no fingers",
-        "return document.querySelectorAll('#drawing .fingers path').length === 0;",
-        &[json!(null)],
-    );
+    page.expect_count("#drawing .fingers path", 0);
 }

@@ -4,6 +4,7 @@ use std::net::TcpStream;
 
 use testing::process::{Process, Signal, command, free_address, port_of};
 
+use crate::page::Page;
 use crate::sandbox::{Sandbox, eventually};
 
 /// The services: the overlay, Raft, and Chord with its registry first.
@@ -70,6 +71,12 @@ impl Topology {
         ];
         self.console.process = Some(self.run_role("console", &[&defaults, variables].concat()));
         eventually("the console serves", || TcpStream::connect(&self.console.address).ok());
+    }
+
+    /// Starts a new console, and opens its page.
+    pub(crate) fn open_console(&mut self, page: &mut Page, variables: &[(&str, &str)]) {
+        self.start_console(variables);
+        page.open(&self.console.address);
     }
 
     /// The value of `CONSOLE_NODES` for the services with this prefix.

@@ -1,7 +1,5 @@
 //! Tests injecting faults with the keyboard, and losing the connection to the console.
 
-use serde_json::json;
-
 use crate::cluster::Topology;
 use crate::page::{Page, keys};
 use crate::sandbox::eventually;
@@ -141,11 +139,6 @@ pub(crate) fn test_lost_console(cluster: &mut Topology, page: &mut Page) {
     page.command("overlay forward hello", "The console is not responding");
     cluster.start_console(&[]);
     page.expect_text("#connection", "Live");
-    page.wait_until(
-        "all processes serve",
-        "return document.querySelectorAll('#drawing .glyph[data-health=serving]').length
-           === arguments[0];",
-        &[json!(6)],
-    );
+    page.expect_count("#drawing .glyph[data-health=serving]", 6);
     page.command("overlay forward hello", "processed");
 }

@@ -80,34 +80,24 @@ fn main() -> ExitCode {
     let is_wanted = |name: &str| words.is_empty() || matches(name) != skips;
     let mut page = Page::start(BrowserKind::Chromium);
     let mut results = Vec::new();
-    if is_wanted(EACH_PAGE) {
-        results.push(run(EACH_PAGE, || {
-            systems::smoke_test(&mut page);
-            simulator::smoke_test(&mut page);
-            lessons::test(&page, |name| lessons::SAMPLE.contains(&name));
-        }));
-    }
-    for system in catalog::PANELS.iter().map(|panel| panel.system) {
-        let name = of_system(system);
-        if is_wanted(&name) {
-            results.push(run(&name, || systems::test(&mut page, system)));
+    let mut run_if_wanted = |name: &str, scenario: &dyn Fn(&mut Page)| {
+        if is_wanted(name) {
+            results.push(run(name, || scenario(&mut page)));
         }
+    };
+    run_if_wanted(EACH_PAGE, &|page| {
+        systems::smoke_test(page);
+        simulator::smoke_test(page);
+        lessons::test(page, |name| lessons::SAMPLE.contains(&name));
+    });
+    for system in catalog::PANELS.iter().map(|panel| panel.system) {
+        run_if_wanted(&of_system(system), &|page| systems::test(page, system));
     }
-    if is_wanted(SIMULATOR) {
-        results.push(run(SIMULATOR, || simulator::test(&mut page)));
-    }
-    if is_wanted(LESSONS) {
-        results.push(run(LESSONS, || lessons::test(&page, |_| true)));
-    }
-    if is_wanted(MAELSTROM) {
-        results.push(run(MAELSTROM, || maelstrom::test(&mut page)));
-    }
-    if is_wanted(SITE_IN_CHROMIUM) {
-        results.push(run(SITE_IN_CHROMIUM, || site::test(&mut page)));
-    }
-    if is_wanted(SITE_IN_FIREFOX) {
-        results.push(run(SITE_IN_FIREFOX, || site::test(&mut Page::start(BrowserKind::Firefox))));
-    }
+    run_if_wanted(SIMULATOR, &simulator::test);
+    run_if_wanted(LESSONS, &|page| lessons::test(page, |_| true));
+    run_if_wanted(MAELSTROM, &maelstrom::test);
+    run_if_wanted(SITE_IN_CHROMIUM, &site::test);
+    run_if_wanted(SITE_IN_FIREFOX, &|_| site::test(&mut Page::start(BrowserKind::Firefox)));
     let mut cluster = None;
     for (name, scenario) in SCENARIOS.iter().filter(|(name, _)| is_wanted(name)) {
         let cluster = cluster.get_or_insert_with(Topology::start);

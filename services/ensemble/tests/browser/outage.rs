@@ -48,12 +48,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
 /// The drawing appears although a style sheet and an import of its script have failed.
 fn drawing(page: &Page) {
     page.visit("overlay");
-    page.wait_until(
-        "all processes serve",
-        "return document.querySelectorAll('#drawing .glyph[data-health=serving]').length
-           === 6;",
-        &[],
-    );
+    page.expect_count("#drawing .glyph[data-health=serving]", 6);
     page.expect_text("main .lead", "A leader queues requests");
     let has_style = "return [...document.styleSheets]
         .some((sheet) => sheet.href.endsWith('/overlay/stage.css') && sheet.cssRules.length > 0);";
@@ -135,16 +130,11 @@ fn lost_response(cluster: &mut Topology, proxy: &Proxy, page: &Page) {
     cluster.start_console(&[]);
     page.visit("raft");
     page.expect("#actions form");
-    page.wait_until(
-        "the console has found all nodes",
-        "return document.querySelectorAll('#drawing .glyph[data-health=serving]').length === 5;",
-        &[],
-    );
+    page.expect_count("#drawing .glyph[data-health=serving]", 5);
     for (key, response) in [("closed", &b""[..]), ("bad-gateway", BAD_GATEWAY)] {
         proxy.inject("/run", Fault::Replace(response));
         page.command(&format!("raft put {key} value"), UNKNOWN_OUTCOME);
-        let stored = cluster.sandbox.succeed(&["raft", "get", key, "--json"]);
-        let stored: Value = serde_json::from_str(&stored).expect("JSON");
+        let stored = cluster.sandbox.json(&["raft", "get", key, "--json"]);
         assert_eq!(stored["version"], 1, "the key is written once: {stored}");
     }
 }

@@ -8,8 +8,7 @@ use crate::page::Page;
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     nodes_come_and_go(cluster, page);
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.expect_text("#overview-summary", "18 nodes in 3 systems, all serving");
     for system in ["overlay", "raft", "chord"] {
         page.expect(&format!("[data-tab={system}]"));
@@ -44,8 +43,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     check_roles(page);
     stop(cluster, page);
     // With the overlay alone, the order of the keyboard focus is known.
-    cluster.start_console(&[("CONSOLE_NODES", &cluster.nodes("overlay-"))]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[("CONSOLE_NODES", &cluster.nodes("overlay-"))]);
     page.expect_text("#overview-summary", "6 nodes on 2 hosts");
     faults::test_fault_menu(cluster, page);
     faults::test_lost_console(cluster, page);
@@ -53,8 +51,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
 
 /// A started node appears, a stopped one is marked, and another node at its address replaces it.
 fn nodes_come_and_go(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[("CONSOLE_NODES", &cluster.extra_node())]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[("CONSOLE_NODES", &cluster.extra_node())]);
     // Without a supervisor the page cannot start a system.
     page.click("[data-start=raft]");
     page.expect_text("#starter-status", "raft/compose.yaml up --build");

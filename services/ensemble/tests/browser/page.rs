@@ -124,6 +124,13 @@ impl Page {
         text.as_str().expect("text").to_owned()
     }
 
+    /// Waits until exactly this many elements match, whether they are visible or not.
+    #[track_caller]
+    pub(crate) fn expect_count(&self, css: &str, count: usize) {
+        let body = "return document.querySelectorAll(arguments[0]).length === arguments[1];";
+        self.wait_until(&format!("{count} of {css}"), body, &[json!(css), json!(count)]);
+    }
+
     pub(crate) fn count(&self, css: &str) -> u64 {
         let count =
             self.run("return document.querySelectorAll(arguments[0]).length;", &[json!(css)]);

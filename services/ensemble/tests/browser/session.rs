@@ -11,8 +11,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     let _node = cluster.start_extra_node("9");
     let nodes = cluster.extra_node();
     let variables = [("CONSOLE_TOKEN", TOKEN), ("CONSOLE_NODES", &*nodes)];
-    cluster.start_console(&variables);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &variables);
     // The browser logs every rejected request.
     page.allowed_errors.push("the server responded with a status of 401");
     page.expect("dialog#login[open]");

@@ -31,8 +31,7 @@ const IS_IN_SIGHT: &str = "
 
 /// Opens the page of each algorithm. Unlike [`test`], this is short enough to run for every change.
 pub(crate) fn smoke_test(page: &mut Page) {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["console"]);
+    let sandbox = Sandbox::running(&["console"]);
     let address = format!("127.0.0.1:{}", sandbox.console[0]);
     page.open(&address);
     find_the_lessons(page);
@@ -62,8 +61,7 @@ fn find_the_lessons(page: &Page) {
 pub(crate) fn test(page: &mut Page) {
     // One live node is enough for the link to the simulator. The shared cluster would take more
     // processor time than the browser throughout this long scenario.
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["raft", "--nodes", "1"]);
+    let sandbox = Sandbox::running(&["raft", "--nodes", "1"]);
     let address = format!("127.0.0.1:{}", sandbox.console[0]);
     page.open(&address);
     page.visit("raft");

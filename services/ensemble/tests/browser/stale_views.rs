@@ -23,8 +23,7 @@ const MOST_TOKENS: &str = "
     count();";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.expect_text("#connection", "Live");
     token_ring(page);
     raft_logs(page);

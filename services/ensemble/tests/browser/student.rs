@@ -1,7 +1,5 @@
 //! Tests how students and teachers use lessons, both with a server and on the static site.
 
-use serde_json::json;
-
 use crate::page::{Page, keys};
 
 /// The address of the simulator's page for a system.
@@ -141,8 +139,5 @@ fn share_a_lesson(page: &Page, raft: &str) {
     let link = page.run("return location.href;", &[]);
     page.go_to(link.as_str().expect("text"));
     page.expect_text("#chapter-text", markup);
-    assert_eq!(
-        page.run("return document.querySelector('#chapter :is(img, b)');", &[]),
-        json!(null)
-    );
+    assert_eq!(page.count("#chapter :is(img, b)"), 0);
 }

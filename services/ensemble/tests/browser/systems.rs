@@ -23,14 +23,10 @@ const HAS_SUCCEEDED: &str = "
     fetch(`/traces?${new URLSearchParams({ text: arguments[0] })}`)
       .then((response) => response.json())
       .then(({ traces }) => arguments[1](traces.some((trace) => trace.errors === 0)));";
-const ALL_SERVE: &str = "
-    return document.querySelectorAll('.chip[data-health=serving]:not([data-faulty])').length
-      === arguments[0];";
 
 /// Starts a system from the console, which then opens the system's page.
 fn start(page: &mut Page, system: &str) -> Sandbox {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["console"]);
+    let sandbox = Sandbox::running(&["console"]);
     page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
     page.resize(1440, 900);
     page.click(&format!("[data-start={system}]"));
@@ -94,9 +90,9 @@ pub(crate) fn test(page: &mut Page, system: &str) {
 }
 
 fn wait_until_all_serve(sandbox: &Sandbox, page: &Page) {
-    let services = sandbox.ps()["services"].as_array().expect("a list").len();
+    let services = sandbox.services().len();
     // The console is a service, but not a node.
-    page.wait_until("all nodes serve", ALL_SERVE, &[json!(services - 1)]);
+    page.expect_count(".chip[data-health=serving]:not([data-faulty])", services - 1);
 }
 
 /// Repeats a command until it has no error, because a request may time out on a busy machine.

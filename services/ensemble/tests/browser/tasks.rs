@@ -1,6 +1,6 @@
 //! Tests the job runner's view. It uses a separate topology because it kills a worker.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::appearance::{inspect, set_scheme};
 use crate::cluster::Topology;
@@ -8,10 +8,10 @@ use crate::page::{Page, keys};
 use crate::sandbox::Sandbox;
 
 const MARKUP: &str = "<img src=x id=injected>";
+const ROWS: &str = "#tasks-table tbody tr";
 
 pub(crate) fn test(_: &mut Topology, page: &mut Page) {
-    let mut sandbox = Sandbox::new();
-    sandbox.up(&["tasks"]);
+    let sandbox = Sandbox::running(&["tasks"]);
     page.open(&format!("127.0.0.1:{}", sandbox.console[0]));
     page.visit("tasks");
     filter_and_turn_pages(&sandbox, page);
@@ -41,11 +41,6 @@ fn submit(sandbox: &Sandbox, options: &[&str], command: &str) -> String {
     sandbox.succeed(&arguments).trim().to_owned()
 }
 
-fn expect_rows(page: &Page, count: usize) {
-    let body = "return document.querySelectorAll('#tasks-table tbody tr').length === arguments[0];";
-    page.wait_until("the number of rows", body, &[json!(count)]);
-}
-
 fn assert_readable(page: &Page, name: &str) {
     let mut problems = String::new();
     for (width, scheme) in [(360, "dark"), (1400, "light")] {
@@ -64,11 +59,11 @@ fn filter_and_turn_pages(sandbox: &Sandbox, page: &Page) {
         submit(sandbox, &[], "true");
     }
     page.expect("#tasks-table [data-key='22']");
-    expect_rows(page, 20);
+    page.expect_count(ROWS, 20);
     page.click("#tasks-pager [data-action=older]");
-    expect_rows(page, 2);
+    page.expect_count(ROWS, 2);
     page.fill("#tasks-filters [name=label]", "team=web");
-    expect_rows(page, 1);
+    page.expect_count(ROWS, 1);
     page.choose("#tasks-filters [name=state]", "succeeded");
     page.expect_text("#tasks-table", "No task matches.");
     page.choose("#tasks-filters [name=state]", "failed");
@@ -79,7 +74,7 @@ fn filter_and_turn_pages(sandbox: &Sandbox, page: &Page) {
     page.expect_text("#tasks-output", MARKUP);
     assert_readable(page, "task");
     page.post("/back", &json!({}));
-    expect_rows(page, 1);
+    page.expect_count(ROWS, 1);
 }
 
 fn follow_cancel_and_retry(sandbox: &Sandbox, page: &Page) {
@@ -122,8 +117,7 @@ fn run_pause_and_edit(sandbox: &Sandbox, page: &Page) {
     page.click("#tasks-save");
     page.expect_text("#tasks-runs", "succeeded");
 
-    let listed = sandbox.succeed(&["tasks", "--json", "schedule", "list"]);
-    let listed: Value = serde_json::from_str(&listed).expect("JSON");
+    let listed = sandbox.json(&["tasks", "--json", "schedule", "list"]);
     schedule["cron"] = json!("0 4 1 1 *");
     schedule["paused"] = json!(true);
     for (name, value) in schedule.as_object().expect("an object") {

@@ -91,8 +91,7 @@ fn hostile_history() -> Value {
 }
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.expect_text("#connection", "Live");
     let path = page.downloads().join(format!("{}.json", "<b2>"));
     fs::write(&path, hostile_history().to_string()).expect("written");
