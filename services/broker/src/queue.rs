@@ -40,7 +40,7 @@ pub(crate) type PeerId = u64;
 pub(crate) type RequestId = u64;
 
 /// Each field is documented as a setting in `role.rs`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
     pub(crate) max_message_bytes: usize,
     pub(crate) max_queue_bytes: usize,
@@ -169,7 +169,7 @@ pub struct View {
     pub assigned: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Queue {
     limits: Limits,
     /// Boxed, because removing the oldest entry shifts all the others in its tree node.
@@ -201,20 +201,7 @@ pub(crate) fn service_name(body: &[Bytes]) -> Bytes {
 
 impl Queue {
     pub(crate) fn new(limits: Limits) -> Self {
-        Self {
-            limits,
-            requests: BTreeMap::new(),
-            bytes: 0,
-            backlogs: BTreeMap::new(),
-            waiting: BTreeMap::new(),
-            workers: BTreeMap::new(),
-            turn: 0,
-            last_tick: Duration::ZERO,
-            view: View::default(),
-            completed: VecDeque::new(),
-            effects: Vec::new(),
-            events: Vec::new(),
-        }
+        Self { limits, ..Self::default() }
     }
 
     /// Adds a request. A full queue rejects requests of the client with the largest backlog.

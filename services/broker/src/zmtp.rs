@@ -264,9 +264,7 @@ pub(crate) fn encode(envelope: &[Bytes], body: &[Bytes]) -> Bytes {
 
 /// Encodes the reply to a PING.
 pub(crate) fn pong(context: &[u8]) -> Bytes {
-    let mut output = Vec::new();
-    write_command(&mut output, "PONG", context);
-    output.into()
+    encode_command("PONG", context)
 }
 
 /// The frame that subscribes to a topic.
@@ -274,11 +272,13 @@ pub(crate) fn subscription(topic: &str) -> Bytes {
     [&[1], topic.as_bytes()].concat().into()
 }
 
-fn write_command(output: &mut Vec<u8>, name: &str, body: &[u8]) {
-    write_frame(output, COMMAND, &[&[name.len() as u8], name.as_bytes(), body].concat());
+fn encode_command(name: &str, body: &[u8]) -> Bytes {
+    let mut output = Vec::new();
+    write_frame(&mut output, COMMAND, &[&[name.len() as u8], name.as_bytes(), body].concat());
+    output.into()
 }
 
-fn write_ready(output: &mut Vec<u8>, socket: &str, instance: Option<&str>) {
+fn encode_ready(socket: &str, instance: Option<&str>) -> Bytes {
     let mut body = Vec::new();
     for (name, value) in [(SOCKET_TYPE, Some(socket)), (INSTANCE, instance)] {
         let Some(value) = value else { continue };
@@ -287,7 +287,7 @@ fn write_ready(output: &mut Vec<u8>, socket: &str, instance: Option<&str>) {
         body.extend((value.len() as u32).to_be_bytes());
         body.extend(value.as_bytes());
     }
-    write_command(output, "READY", &body);
+    encode_command("READY", &body)
 }
 
 /// Returns the 64 bytes that ZMTP calls the greeting: version 3.1, security mechanism NULL.
@@ -446,11 +446,10 @@ pub(crate) async fn accept(
         input.decoder.reservation = Some(reservation);
         let socket = socket(&peer.socket);
         let instance = peer.instance.is_some().then_some(instance);
-        let mut reply = Vec::new();
-        match socket {
-            Some(socket) => write_ready(&mut reply, socket, instance),
-            None => write_command(&mut reply, "ERROR", b"\x11wrong socket type"),
-        }
+        let reply = match socket {
+            Some(socket) => encode_ready(socket, instance),
+            None => encode_command("ERROR", b"\x11wrong socket type"),
+        };
         output.write_all(&reply).await?;
         socket.ok_or_else(|| violation("the peer's socket type is not accepted on this port"))?;
         Ok((peer, input, output))
@@ -503,7 +502,7 @@ impl Connection {
             // TCP keepalive covers servers that are too old for heartbeats.
             let stream = connect_tcp(address).await?;
             let mut handshake = greeting().to_vec();
-            write_ready(&mut handshake, socket, instance.as_deref());
+            handshake.extend_from_slice(&encode_ready(socket, instance.as_deref()));
             let (peer, input, output) =
                 Input::open(stream, MESSAGE_LIMIT, &handshake, network).await?;
             if socket == "REQ" && !peer.is("ROUTER") && !peer.is("REP") {
@@ -548,10 +547,8 @@ impl Connection {
         if self.input.network.datagram(Flow::Outgoing) == Delivery::Drop {
             return Ok(());
         }
-        let mut bytes = Vec::new();
         // The TTL is zero: the server need not expect further heartbeats.
-        write_command(&mut bytes, "PING", &[0, 0]);
-        self.output.write_all(&bytes).await
+        self.output.write_all(&encode_command("PING", &[0, 0])).await
     }
 
     /// Sends a message. Waits while the server applies backpressure.
@@ -572,9 +569,7 @@ impl Connection {
         if self.peer.instance.is_none() || self.is_sending {
             return Ok(());
         }
-        let mut bytes = Vec::new();
-        write_command(&mut bytes, "DISCONNECT", &[]);
-        self.output.write_all(&bytes).await?;
+        self.output.write_all(&encode_command("DISCONNECT", &[])).await?;
         // Closing with unread input would reset the connection, and could destroy the command.
         tokio::io::copy(&mut self.input.stream, &mut tokio::io::sink()).await.map(drop)
     }
@@ -650,8 +645,7 @@ mod tests {
 
     #[test]
     fn commands_are_decoded_and_malformed_ones_rejected() {
-        let mut bytes = Vec::new();
-        write_ready(&mut bytes, "REP", Some("a"));
+        let bytes = encode_ready("REP", Some("a"));
         assert_eq!(decode(&bytes).unwrap(), Some(Received::Ready("REP".into(), Some("a".into()))));
         for (name, body, expected) in [
             ("PING", &b"\0\x07id"[..], Received::Ping("id".into())),
@@ -659,9 +653,7 @@ mod tests {
             ("CANCEL", b"gcd", Received::Message(vec!["\0gcd".into()])),
             ("PONG", b"", Received::Other),
         ] {
-            let mut bytes = Vec::new();
-            write_command(&mut bytes, name, body);
-            assert_eq!(decode(&bytes).unwrap(), Some(expected), "{name}");
+            assert_eq!(decode(&encode_command(name, body)).unwrap(), Some(expected), "{name}");
         }
         for body in [&b""[..], b"\x05REA", b"\x05READY\x0b", b"\x05READY\x01a\xff\xff\xff\xff"] {
             let mut bytes = Vec::new();

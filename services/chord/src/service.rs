@@ -21,7 +21,8 @@ use std::time::Duration;
 use chassis::peers::{Identity, Peers};
 use chassis::telemetry::Span;
 use chassis::{
-    Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, advice,
+    Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, RpcResult, Services,
+    Shutdown, advice,
 };
 use chord_protocol::{
     Change, Chord, Event, Interval, Message, Mode, Neighbors, Notification, OperationError,

@@ -39,8 +39,8 @@ use chassis::client::channel::Connector;
 use chassis::peers::Peers;
 use chassis::telemetry::Telemetry;
 use chassis::{
-    Chassis, EffectHandler, Events, HopSpans, Inbox, InjectedFaults, PendingRequests, Services,
-    Shutdown, advice,
+    Chassis, EffectHandler, Events, HopSpans, Inbox, InjectedFaults, PendingRequests, RpcResult,
+    Services, Shutdown, advice,
 };
 use proto::ensemble::raft::v1::cluster_service_server::ClusterServiceServer;
 use proto::ensemble::raft::v1::peer_service_server::PeerServiceServer;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use axum::middleware::from_fn_with_state;
 use chassis::status::status_with_reason;
 use chassis::telemetry::Span;
-use chassis::{Flow, NetworkFaults, Services, Shutdown, Traffic};
+use chassis::{Flow, NetworkFaults, RpcResult, Services, Shutdown, Traffic};
 use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_server::{TaskService, TaskServiceServer};
@@ -47,8 +47,6 @@ pub(crate) struct Service {
     /// The `service.instance.id` of this process.
     pub(crate) instance: Arc<str>,
 }
-
-type RpcResult<T> = Result<Response<T>, Status>;
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {

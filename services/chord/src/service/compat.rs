@@ -8,7 +8,7 @@ use proto::ensemble::chord::v1::node_service_server::NodeService as _;
 use proto::ensemble::chord::v1::registry_service_server::RegistryService as _;
 use tonic::{Request, Response, Status};
 
-use super::{Registry, Service};
+use super::{Registry, RpcResult, Service};
 
 /// The compat protocol has one service for both roles.
 pub(super) enum Process {
@@ -47,7 +47,7 @@ impl ChordServices for Process {
     async fn connection_type(
         &self,
         _: Request<compat::ChordQuery>,
-    ) -> Result<Response<compat::ChordProcess>, Status> {
+    ) -> RpcResult<compat::ChordProcess> {
         let name = if matches!(self, Self::Registry(_)) { "Registry" } else { "Node" };
         Ok(Response::new(compat::ChordProcess { r#type: name.into() }))
     }
@@ -55,7 +55,7 @@ impl ChordServices for Process {
     async fn get_chord_info(
         &self,
         request: Request<compat::ChordQuery>,
-    ) -> Result<Response<compat::ChordNodes>, Status> {
+    ) -> RpcResult<compat::ChordNodes> {
         let Self::Registry(registry) = self else {
             return Err(Status::failed_precondition("connect to the registry first"));
         };
@@ -66,17 +66,14 @@ impl ChordServices for Process {
     async fn get_finger_table(
         &self,
         request: Request<compat::ChordQuery>,
-    ) -> Result<Response<compat::ChordFingers>, Status> {
+    ) -> RpcResult<compat::ChordFingers> {
         let request = request.map(|_| pb::GetFingerTableRequest {});
         let table = self.node()?.get_finger_table(request).await?.into_inner();
         let id = compat_id(table.node.unwrap_or_default().id)?;
         Ok(Response::new(compat::ChordFingers { id, finger_table: pairs(&table.fingers) }))
     }
 
-    async fn save(
-        &self,
-        request: Request<compat::ChordEntry>,
-    ) -> Result<Response<compat::ChordChange>, Status> {
+    async fn save(&self, request: Request<compat::ChordEntry>) -> RpcResult<compat::ChordChange> {
         let request = request.map(|compat::ChordEntry { key, text }| pb::SaveRequest {
             key: key.into(),
             value: text.into(),
@@ -87,10 +84,7 @@ impl ChordServices for Process {
         Ok(Response::new(compat::ChordChange { state: saved, message }))
     }
 
-    async fn remove(
-        &self,
-        request: Request<compat::ChordKey>,
-    ) -> Result<Response<compat::ChordChange>, Status> {
+    async fn remove(&self, request: Request<compat::ChordKey>) -> RpcResult<compat::ChordChange> {
         let key = request.get_ref().key.clone();
         let request =
             request.map(|call| pb::RemoveRequest { key: call.key.into(), ..<_>::default() });
@@ -104,10 +98,7 @@ impl ChordServices for Process {
         Ok(Response::new(compat::ChordChange { state: response.removed, message }))
     }
 
-    async fn find(
-        &self,
-        request: Request<compat::ChordKey>,
-    ) -> Result<Response<compat::ChordLookup>, Status> {
+    async fn find(&self, request: Request<compat::ChordKey>) -> RpcResult<compat::ChordLookup> {
         let key = request.get_ref().key.clone();
         let request =
             request.map(|call| pb::FindRequest { key: call.key.into(), ..<_>::default() });

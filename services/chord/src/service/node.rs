@@ -15,7 +15,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use super::error::error_status;
-use super::{LEAVE_TIMEOUT, Service, stopping, wait_until_true};
+use super::{LEAVE_TIMEOUT, RpcResult, Service, stopping, wait_until_true};
 use crate::id_scheme::IdScheme;
 use crate::wire;
 
@@ -127,7 +127,7 @@ impl NodeService for Service {
     async fn get_finger_table(
         &self,
         _: tonic::Request<pb::GetFingerTableRequest>,
-    ) -> Result<Response<pb::GetFingerTableResponse>, Status> {
+    ) -> RpcResult<pb::GetFingerTableResponse> {
         let view = self.view().await?;
         let mut fingers = Vec::<Peer>::new();
         for FingerRun { peer, .. } in view.fingers {
@@ -145,10 +145,7 @@ impl NodeService for Service {
         }))
     }
 
-    async fn save(
-        &self,
-        request: tonic::Request<pb::SaveRequest>,
-    ) -> Result<Response<pb::SaveResponse>, Status> {
+    async fn save(&self, request: tonic::Request<pb::SaveRequest>) -> RpcResult<pb::SaveResponse> {
         let (metadata, _, request) = request.into_parts();
         let value = wire::value(&request.value)?;
         let action = if request.overwrite { Action::Overwrite(value) } else { Action::Save(value) };
@@ -160,7 +157,7 @@ impl NodeService for Service {
     async fn remove(
         &self,
         request: tonic::Request<pb::RemoveRequest>,
-    ) -> Result<Response<pb::RemoveResponse>, Status> {
+    ) -> RpcResult<pb::RemoveResponse> {
         let (metadata, _, request) = request.into_parts();
         let (id, key) = self.item_key(&request.key)?;
         let (outcome, path) =
@@ -168,10 +165,7 @@ impl NodeService for Service {
         Ok(Response::new(pb::RemoveResponse { removed: has_changed(&outcome)?, path, id: id.0 }))
     }
 
-    async fn find(
-        &self,
-        request: tonic::Request<pb::FindRequest>,
-    ) -> Result<Response<pb::FindResponse>, Status> {
+    async fn find(&self, request: tonic::Request<pb::FindRequest>) -> RpcResult<pb::FindResponse> {
         let (metadata, _, request) = request.into_parts();
         let (id, key) = self.item_key(&request.key)?;
         let (outcome, path) =
@@ -189,10 +183,7 @@ impl NodeService for Service {
         Ok(Response::new(pb::FindResponse { value, path, id: id.0 }))
     }
 
-    async fn list(
-        &self,
-        request: tonic::Request<pb::ListRequest>,
-    ) -> Result<Response<pb::ListResponse>, Status> {
+    async fn list(&self, request: tonic::Request<pb::ListRequest>) -> RpcResult<pb::ListResponse> {
         let (metadata, _, request) = request.into_parts();
         let mode = request.mode();
         let action = Action::List {
@@ -211,7 +202,7 @@ impl NodeService for Service {
     async fn locate(
         &self,
         request: tonic::Request<pb::LocateRequest>,
-    ) -> Result<Response<pb::LocateResponse>, Status> {
+    ) -> RpcResult<pb::LocateResponse> {
         let (metadata, _, request) = request.into_parts();
         let mode = request.mode();
         let id: Id = match request.target {
@@ -226,10 +217,7 @@ impl NodeService for Service {
         Ok(Response::new(pb::LocateResponse { id: id.0, path }))
     }
 
-    async fn quit(
-        &self,
-        _: tonic::Request<pb::QuitRequest>,
-    ) -> Result<Response<pb::QuitResponse>, Status> {
+    async fn quit(&self, _: tonic::Request<pb::QuitRequest>) -> RpcResult<pb::QuitResponse> {
         self.0.quitting.send_replace(true);
         if tokio::time::timeout(LEAVE_TIMEOUT, wait_until_true(&self.0.left)).await.is_err() {
             let message = "the node will keep running until the others have taken over its keys";
@@ -242,7 +230,7 @@ impl NodeService for Service {
     async fn forget(
         &self,
         request: tonic::Request<pb::ForgetRequest>,
-    ) -> Result<Response<pb::ForgetResponse>, Status> {
+    ) -> RpcResult<pb::ForgetResponse> {
         let ids = request.into_inner().ids;
         if ids.len() > FORGET_LIMIT {
             return Err(invalid("ids", format!("must have at most {FORGET_LIMIT} entries")));
@@ -255,7 +243,7 @@ impl NodeService for Service {
     async fn get_state(
         &self,
         _: tonic::Request<pb::GetStateRequest>,
-    ) -> Result<Response<pb::GetStateResponse>, Status> {
+    ) -> RpcResult<pb::GetStateResponse> {
         Ok(Response::new(self.state(&self.view().await?)))
     }
 }

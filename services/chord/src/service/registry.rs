@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::clock::Stopwatch;
-use chassis::telemetry::{PeerStatus, Telemetry, read_instance, write_instance};
+use chassis::telemetry::{
+    Metric, PeerStatus, Telemetry, read_instance, view_metrics, write_instance,
+};
 use chassis::{Chassis, Events, Flow, NetworkFaults};
 use chord_protocol::{Id, IdSpace, Peer};
 use proto::ensemble::chord::v1 as pb;
@@ -16,12 +18,16 @@ use tonic::{Code, Request, Response, Status};
 use super::error::status_with_reason;
 use super::join_order::OUT_OF_TURN;
 use super::probe::{ProcessState, probe};
-use super::{JoinOrder, RegistryStorage, describe, locked};
+use super::{JoinOrder, RegistryStorage, RpcResult, describe, locked};
 use crate::node_table::{NodeTable, RegistrationError};
 use crate::wire;
 
 const MESSAGE_LIMIT: usize = 16 << 10;
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+const NODES_GAUGE: Metric<Arc<Shared>> =
+    ("ensemble.chord.registry.nodes", "Registered nodes.", |shared| {
+        locked(&shared.table).len() as u64
+    });
 
 /// The registry of one ring. Clones share the state.
 #[derive(Clone)]
@@ -60,16 +66,7 @@ impl Registry {
             telemetry: chassis.telemetry.clone(),
             statuses: Mutex::default(),
         });
-        let observed = shared.clone();
-        chassis
-            .telemetry
-            .meter()
-            .u64_observable_gauge("ensemble.chord.registry.nodes")
-            .with_description("Registered nodes.")
-            .with_callback(move |observer| {
-                observer.observe(locked(&observed.table).len() as u64, &[]);
-            })
-            .build();
+        view_metrics(&chassis.telemetry.meter(), &[NODES_GAUGE], &[])(shared.clone());
         Self(shared)
     }
 
@@ -112,7 +109,7 @@ impl Registry {
     }
 
     /// Returns a result once it has passed the injected faults.
-    async fn respond<T>(&self, result: Result<T, Status>) -> Result<Response<T>, Status> {
+    async fn respond<T>(&self, result: Result<T, Status>) -> RpcResult<T> {
         self.0.network.transmit(Flow::Outgoing).await;
         result.map(Response::new)
     }
@@ -174,7 +171,8 @@ impl Registry {
         };
         let bits = self.0.id_space.bits();
         let has_stored_ring = self.0.storage.has_ring();
-        let response = match registered {
+        let response = pb::RegisterResponse { bits, has_stored_ring, ..<_>::default() };
+        match registered {
             Ok(id) => {
                 self.report(id, instance);
                 self.store().await?;
@@ -183,28 +181,15 @@ impl Registry {
                     self.0.events.publish(&format!("registered {}", describe(&peer)));
                 }
                 let lease_ms = if incarnation == 0 { 0 } else { self.0.lease.as_millis() as u64 };
-                pb::RegisterResponse {
-                    id: Some(id.0),
-                    bits,
-                    error: String::new(),
-                    lease_ms,
-                    has_stored_ring,
-                }
+                Ok(pb::RegisterResponse { id: Some(id.0), lease_ms, ..response })
             }
             Err(error) => {
                 let rejection = self.rejection(&address, error);
                 let reason = rejection.as_ref().map_or_else(Status::message, String::as_str);
                 tracing::warn!(%address, reason, "registration rejected");
-                pb::RegisterResponse {
-                    id: None,
-                    bits,
-                    error: rejection?,
-                    lease_ms: 0,
-                    has_stored_ring,
-                }
+                Ok(pb::RegisterResponse { error: rejection?, ..response })
             }
-        };
-        Ok(response)
+        }
     }
 
     /// Rejects a node whose data is from another ring than that of the other nodes.
@@ -265,7 +250,7 @@ impl RegistryService for Registry {
     async fn register(
         &self,
         request: Request<pb::RegisterRequest>,
-    ) -> Result<Response<pb::RegisterResponse>, Status> {
+    ) -> RpcResult<pb::RegisterResponse> {
         let instance = read_instance(request.metadata());
         let request = self.receive(request).await;
         let mut result = self.respond(self.add(request, instance).await).await;
@@ -277,7 +262,7 @@ impl RegistryService for Registry {
     async fn deregister(
         &self,
         request: Request<pb::DeregisterRequest>,
-    ) -> Result<Response<pb::DeregisterResponse>, Status> {
+    ) -> RpcResult<pb::DeregisterResponse> {
         let id = self.receive(request).await.id;
         self.respond(self.remove(id).await).await
     }
@@ -285,7 +270,7 @@ impl RegistryService for Registry {
     async fn populate_finger_table(
         &self,
         request: Request<pb::PopulateFingerTableRequest>,
-    ) -> Result<Response<pb::PopulateFingerTableResponse>, Status> {
+    ) -> RpcResult<pb::PopulateFingerTableResponse> {
         let id = self.receive(request).await.id;
         self.expire();
         let neighbors = locked(&self.0.table).neighbors(Id(id));
@@ -299,7 +284,7 @@ impl RegistryService for Registry {
     async fn get_chord_info(
         &self,
         request: Request<pb::GetChordInfoRequest>,
-    ) -> Result<Response<pb::GetChordInfoResponse>, Status> {
+    ) -> RpcResult<pb::GetChordInfoResponse> {
         self.receive(request).await;
         self.expire();
         let response = {

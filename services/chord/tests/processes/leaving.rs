@@ -53,9 +53,7 @@ async fn ring_works_without_its_registry() {
     ring.nodes[4].signal(Signal::TERM);
     assert!(ring.wait_for_exit(4).await.0);
     ring.run_registry(&[]).await;
-    ring.nodes.run(2);
-    ring.nodes.run(3);
-    ring.nodes.run(4);
+    ring.nodes.run_all(2..=4);
     ring.wait_until_stable().await;
     let keys = ring.fill().await;
     let before = ring.state(3).await.node;

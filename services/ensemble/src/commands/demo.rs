@@ -49,12 +49,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    let result = show_all(arguments, context).await;
-    // A demo that `| head` has cut short has not passed.
-    result.or_else(|error| match error.downcast_ref().map(io::Error::kind) {
-        Some(io::ErrorKind::BrokenPipe) => Ok(ExitCode::from(system::BROKEN_PIPE)),
-        _ => Err(error),
-    })
+    match show_all(arguments, context).await {
+        // A demo that `| head` has cut short has not passed.
+        Err(error) if crate::is_broken_pipe(&error) => Ok(ExitCode::from(system::BROKEN_PIPE)),
+        result => result,
+    }
 }
 
 async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> {

@@ -119,7 +119,6 @@ pub(crate) async fn kill(arguments: &KillArguments, context: &Context) -> Result
         target.state.services.retain(|service| {
             service.pid.is_some() || arguments.targets.contains(&service.service)
         });
-        target.names = target.state.names();
     }
     let mut killed = Vec::new();
     for service in &target.state.services {
@@ -129,7 +128,7 @@ pub(crate) async fn kill(arguments: &KillArguments, context: &Context) -> Result
         killed.push((name, pid));
     }
     target.warn_if_data_is_lost().await?;
-    let request = Request::Kill { names: target.names.clone(), downtime };
+    let request = Request::Kill { names: target.state.names(), downtime };
     control::send(&target.directory, &request).await?;
     for (name, pid) in killed {
         while target.state().await?.service(name).is_some_and(|now| now.pid == Some(pid)) {
@@ -178,7 +177,7 @@ pub(super) async fn remove(
 ) -> Result<ExitCode> {
     let target = Target::of(directory, state, timeout);
     target.stop().await?;
-    control::send(&target.directory, &Request::Remove(target.names.clone())).await?;
+    control::send(&target.directory, &Request::Remove(target.state.names())).await?;
     target.print_outcome("stopped")
 }
 
@@ -191,7 +190,6 @@ pub(super) fn resume(state: &State) {
 
 struct Target {
     directory: StateDirectory,
-    names: Vec<String>,
     /// The state when the command started.
     state: State,
     started: Stopwatch,
@@ -207,22 +205,22 @@ impl Target {
     }
 
     fn of(directory: StateDirectory, state: State, timeout: u64) -> Self {
-        Self { directory, names: state.names(), state, started: Stopwatch::start(), timeout }
+        Self { directory, state, started: Stopwatch::start(), timeout }
     }
 
     async fn warn_if_data_is_lost(&self) -> Result<()> {
-        warn_if_data_is_lost(&self.cluster_state().await?, &self.names);
+        warn_if_data_is_lost(&self.cluster_state().await?, &self.state.names());
         Ok(())
     }
 
     async fn stop(&self) -> Result<()> {
-        control::send(&self.directory, &Request::Stop(self.names.clone())).await?;
+        control::send(&self.directory, &Request::Stop(self.state.names())).await?;
         resume(&self.state);
         self.wait(Phase::is_over, |_| "still stopping".to_owned()).await
     }
 
     async fn start(&self) -> Result<()> {
-        control::send(&self.directory, &Request::Start(self.names.clone())).await?;
+        control::send(&self.directory, &Request::Start(self.state.names())).await?;
         self.wait(|phase| phase == Phase::Healthy, Phase::name).await
     }
 
@@ -247,7 +245,7 @@ impl Target {
     }
 
     async fn state(&self) -> Result<State> {
-        Ok(self.cluster_state().await?.only(&self.names))
+        Ok(self.cluster_state().await?.only(&self.state.names()))
     }
 
     async fn cluster_state(&self) -> Result<State> {
@@ -268,7 +266,7 @@ impl Target {
 
     fn print_outcome(&self, outcome: &str) -> Result<ExitCode> {
         let elapsed = short(self.started.elapsed());
-        writeln!(io::stdout(), "{}: {outcome} after {elapsed}", self.names.join(", "))?;
+        writeln!(io::stdout(), "{}: {outcome} after {elapsed}", self.state.names().join(", "))?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -128,10 +128,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     if let Some(number) = arguments.host {
         preflight::host(number, topology.host_address(number)?)?;
     }
-    // A leftover state means that the last supervisor was killed.
-    if let Ok(Some(last)) = directory.read() {
-        preflight::wait_for_orphans(&last).await;
-    }
+    preflight::wait_for_orphans(&directory).await;
     // In the background, the waiting parent has already cleared the directory and is reading the
     // log.
     if arguments.is_temporary && !arguments.background {

@@ -194,9 +194,9 @@ mod tests {
     /// The ports A and B of one system, which no other test uses.
     fn system(choice: PortChoice) -> Ports {
         let port = |variable: &str| {
-            let number = testing::process::free_address().rsplit(':').next().unwrap().parse();
+            let number = testing::process::free_port();
             let group = "system".to_owned();
-            (variable.to_owned(), Port { number: number.unwrap(), is_udp: false, group, choice })
+            (variable.to_owned(), Port { number, is_udp: false, group, choice })
         };
         [port("A"), port("B")].into()
     }

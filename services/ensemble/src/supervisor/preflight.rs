@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
-use crate::supervisor::state::{ServiceState, State, StateDirectory, has_files};
+use crate::supervisor::state::{ServiceState, StateDirectory, has_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because each poll reads large tables in `/proc`.
@@ -26,7 +26,9 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Waits for the services of a supervisor that was killed. While they stop, they still have their
 /// ports and their data.
-pub(crate) async fn wait_for_orphans(last: &State) {
+pub(crate) async fn wait_for_orphans(directory: &StateDirectory) {
+    // A leftover state means that the last supervisor was killed.
+    let Ok(Some(last)) = directory.read() else { return };
     let started = Instant::now();
     // After a restart of the machine, another cluster may have claimed the port.
     let is_orphaned = |service: &ServiceState| {

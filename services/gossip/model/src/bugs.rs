@@ -2,9 +2,9 @@
 
 use gossip_protocol::{Gossip, Message, Rumor};
 use protocol::{Effect, Input, NodeId};
-use simulator::{Bug, Mutation};
+use simulator::{Bug, Mutation, change_input};
 
-use crate::labels;
+use crate::{GossipModel, labels};
 
 pub(crate) const ALL: &[Bug<Gossip>] = &[
     Bug {
@@ -23,7 +23,7 @@ pub(crate) const ALL: &[Bug<Gossip>] = &[
         name: "keep-first-value",
         about: "A member keeps the first value of a key that it receives, and ignores later ones",
         test: "long-faults",
-        mutation: || Box::new(KeepFirstValue::default()),
+        mutation: || change_input::<GossipModel>(keep_first_value),
     },
 ];
 
@@ -69,33 +69,20 @@ impl Mutation<Gossip> for CompareCounts {
     }
 }
 
-#[derive(Default)]
-struct KeepFirstValue {
-    /// The later writes in this step's input.
-    ignored: Vec<Rumor>,
-}
-
-impl Mutation<Gossip> for KeepFirstValue {
-    fn input(&mut self, gossip: &Gossip, mut input: Input<Gossip>) -> Option<Input<Gossip>> {
-        let mut is_first = |rumor: &Rumor| {
-            let known = gossip.rumors().find(|known| known.key.is_some() && known.key == rumor.key);
-            if known.is_some_and(|known| known.version < rumor.version) {
-                self.ignored.push(rumor.clone());
-            }
-            known.is_none()
-        };
-        if let Input::Message(_, Message::Rumors { rumors }) = &mut input {
-            rumors.retain(|forwarded| is_first(&forwarded.rumor));
-        } else if let Input::Message(_, Message::PushPull { rumors, .. }) = &mut input {
-            rumors.retain(is_first);
+fn keep_first_value(gossip: &Gossip, input: &mut Input<Gossip>) -> Option<String> {
+    let mut ignored = Vec::new();
+    let mut is_first = |rumor: &Rumor| {
+        let known = gossip.rumors().find(|known| known.key.is_some() && known.key == rumor.key);
+        if known.is_some_and(|known| known.version < rumor.version) {
+            ignored.push(rumor.clone());
         }
-        Some(input)
+        known.is_none()
+    };
+    if let Input::Message(_, Message::Rumors { rumors }) = input {
+        rumors.retain(|forwarded| is_first(&forwarded.rumor));
+    } else if let Input::Message(_, Message::PushPull { rumors, .. }) = input {
+        rumors.retain(is_first);
     }
-
-    fn effects(&mut self, node: NodeId, _: &Gossip, _: &mut Effects) -> Option<String> {
-        let ignored = std::mem::take(&mut self.ignored);
-        (!ignored.is_empty()).then(|| {
-            format!("{node} keeps its first value, and ignores {}", labels::rumors(&ignored))
-        })
-    }
+    (!ignored.is_empty())
+        .then(|| format!("keeps its first value, and ignores {}", labels::rumors(&ignored)))
 }

@@ -48,13 +48,6 @@ fn versions(versions: &[Version]) -> String {
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let label = |kind: &str, color, text: &str, fields| Label {
-        kind: kind.to_owned(),
-        color,
-        text: text.to_owned(),
-        fields,
-        ..Label::default()
-    };
     let content = rumors_in(message);
     // A long label would cover the labels of the nodes, so a text without a key has none.
     let text = content.first().filter(|first| first.key.is_some());
@@ -62,42 +55,40 @@ pub(crate) fn label(message: &Message) -> Label {
     match message {
         Message::Membership { packet } => SwimPacket::decode(packet).map(swim).unwrap_or_default(),
         Message::Suspect { incarnation, .. } => {
-            label("Suspect", 5, "suspect", vec![("incarnation", incarnation.to_string())])
+            Label::new("Suspect", "suspect", 5).with_field("incarnation", incarnation)
         }
-        Message::Rumors { rumors: forwarded } => {
-            let rounds = list(forwarded.iter().map(|copy| copy.round));
-            label("Rumor", 2, &text, vec![("rumors", rumors(content)), ("round", rounds)])
-        }
+        Message::Rumors { rumors: forwarded } => Label::new("Rumor", text, 2)
+            .with_field("rumors", rumors(content))
+            .with_field("round", list(forwarded.iter().map(|copy| copy.round))),
         Message::Feedback { needed, known } => {
             let fields = vec![("needed", versions(needed)), ("known", versions(known))];
             let text = if known.is_empty() { "new" } else { "known" };
-            Label { is_response: true, ..label("Feedback", 3, text, fields) }
+            Label { is_response: true, fields, ..Label::new("Feedback", text, 3) }
         }
-        Message::Pull => Label { is_routine: true, ..label("Pull", 4, "", Vec::new()) },
-        Message::Register { .. } => label("Register", 0, "register", Vec::new()),
-        Message::Registered => Label { is_response: true, ..label("Register", 0, "", Vec::new()) },
+        Message::Pull => Label { is_routine: true, ..Label::new("Pull", "", 4) },
+        Message::Register { .. } => Label::new("Register", "register", 0),
+        Message::Registered => Label { is_response: true, ..Label::new("Register", "", 0) },
         Message::Checksum { checksum, .. } => {
             let fields = vec![("checksum", format!("{checksum:016x}"))];
-            Label { is_routine: true, ..label("Checksum", 1, "", fields) }
+            Label { is_routine: true, fields, ..Label::new("Checksum", "", 1) }
         }
         Message::Versions { versions: all, .. } => {
             let fields = vec![("versions", versions(all))];
-            Label { is_response: true, ..label("Versions", 1, "versions", fields) }
+            Label { is_response: true, fields, ..Label::new("Versions", "versions", 1) }
         }
         Message::Offer { versions: all } => {
-            label("Offer", 1, "offer", vec![("versions", versions(all))])
+            Label::new("Offer", "offer", 1).with_field("versions", versions(all))
         }
         Message::PushPull { wanted, .. } => {
             let text = if content.is_empty() { "pull" } else { &text };
-            label("PushPull", 4, text, vec![("push", rumors(content)), ("pull", versions(wanted))])
+            let fields = vec![("push", rumors(content)), ("pull", versions(wanted))];
+            Label { fields, ..Label::new("PushPull", text, 4) }
         }
         Message::Report(report) => {
-            let fields = vec![
-                ("received from", report.receipt.from.to_string()),
-                ("round", report.receipt.round.to_string()),
-                ("copies sent", report.receipt.sent.to_string()),
-            ];
-            Label { is_routine: true, is_response: true, ..label("Report", 7, "", fields) }
+            Label { is_routine: true, is_response: true, ..Label::new("Report", "", 7) }
+                .with_field("received from", report.receipt.from)
+                .with_field("round", report.receipt.round)
+                .with_field("copies sent", report.receipt.sent)
         }
     }
 }

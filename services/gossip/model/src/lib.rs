@@ -33,8 +33,8 @@ use gossip_protocol::{
 use protocol::NodeId;
 use serde::Serialize;
 use simulator::{
-    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Observation, Parameter,
-    RandomTest, Run, Sentence, Setup, Simulation, Stop, Transition, Violation, WarmUp,
+    Bug, Call, EventCounts, Invariant, Label, Model, NarratedStep, Parameter, RandomTest, Run,
+    Sentence, Setup, Simulation, Stop, Transition, Violation, WarmUp,
 };
 
 use self::figures::Traffic;
@@ -267,17 +267,13 @@ impl Model for GossipModel {
         }
     }
 
+    /// Each invariant needs the input of a step, so they are all checked here.
     fn check_transition(&mut self, step: &Transition<'_, Gossip>) -> Result<(), Violation> {
         let times = labels::learned(step.effects).into_iter().map(|rumor| rumor.version.time);
         self.clock_ms = times.fold(self.clock_ms.max(step.now.as_millis() as u64), u64::max);
         self.incarnations.extend(swim::incarnation(step.effects).map(|number| (step.node, number)));
         self.traffic.count(step);
         self.invariants.check(step)
-    }
-
-    /// Each invariant needs the input of a step, so [`Self::check_transition`] checks them all.
-    fn check(&mut self, _: &Observation<'_, Gossip>) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {

@@ -48,3 +48,6 @@ pub use self::server::services::{OtherUser, Services};
 pub use self::telemetry::escape::{escape, excerpt};
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};
+
+/// What a gRPC handler returns.
+pub type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;

@@ -41,7 +41,6 @@
 //! - `node_list.rs`: parses the lists of nodes in settings and files.
 //! - `ping.rs`: finds out which peers are reachable, for metrics and traces.
 //! - `queue.rs`: the bounded send queue of a link.
-//! - `reconnect.rs`: the backoff between connection attempts.
 //! - `slow_link.rs`: reports delays and the progress of long messages, and
 //!   applies injected bandwidth limits.
 //! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
@@ -54,7 +53,6 @@ mod link;
 mod node_list;
 mod ping;
 mod queue;
-mod reconnect;
 mod slow_link;
 #[cfg(test)]
 mod tests;
@@ -352,11 +350,6 @@ impl Links {
         links.insert(peer.id, PeerLink::new(peer, sent));
     }
 
-    /// Closes the link to a node and forgets its address.
-    pub fn remove(&self, node: NodeId) {
-        self.links().remove(&node);
-    }
-
     /// The node with this name.
     pub fn find_node(&self, name: &str) -> Option<NodeId> {
         let links = self.links();
@@ -369,7 +362,7 @@ impl Links {
         let traces = spans.send_to(|| link.destination());
         let is_traced = !traces.is_empty();
         self.dial_if_closed(link);
-        let is_queued = self.push_timed(&mut links, to, Frame { traces, ..message.into() });
+        let is_queued = self.push_timed(&mut links, to, Frame { message, traces, timing: None });
         if is_queued && is_traced {
             self.await_acknowledgment(links.get_mut(&to).expect("the links are locked"), spans);
         }
@@ -508,13 +501,7 @@ impl Links {
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
         let (start, outgoing) = oneshot::channel();
-        let outgoing = AfterHandshake::Waiting(outgoing);
-        let requests = outgoing.map(|Frame { message, traces, timing }| pb::LinkRequest {
-            message,
-            traces,
-            timing,
-        });
-        let mut request = Request::new(requests);
+        let mut request = Request::new(AfterHandshake::Waiting(outgoing));
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
         attach_handshake(request.metadata_mut(), &local);
@@ -592,14 +579,14 @@ impl Links {
         let message = codec::encode_fingerprints(&new);
         for link in self.links().values_mut().filter(|link| link.is_open() && link.peer.id != from)
         {
-            link.push(message.clone());
+            link.push(codec::plain_frame(message.clone()));
         }
     }
 
     fn share_fingerprints_since(&self, to: NodeId, sent: &[u64]) {
         let known = self.installation().fingerprints();
         if let Some(link) = self.links().get_mut(&to).filter(|_| known != sent) {
-            link.push(codec::encode_fingerprints(&known));
+            link.push(codec::plain_frame(codec::encode_fingerprints(&known)));
         }
     }
 
@@ -773,13 +760,7 @@ impl PeerService for Links {
             return Err(rejection(ALREADY_LINKED, "a newer link already exists".to_owned()));
         };
         self.record_link(from, &remote);
-        let messages = request.into_inner().map(|request| {
-            request.map(|pb::LinkRequest { message, traces, timing }| Frame {
-                message,
-                traces,
-                timing,
-            })
-        });
+        let messages = request.into_inner();
         let peers = self.clone();
         tokio::spawn(async move {
             if may_have_lost_messages {

@@ -27,27 +27,23 @@ pub fn unescape(text: &str) -> Result<Vec<u8>> {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         bytes.extend_from_slice(before.as_bytes());
-        let length = match after.as_bytes().first() {
-            Some(b'n') => push(&mut bytes, b'\n'),
-            Some(b't') => push(&mut bytes, b'\t'),
-            Some(b'\\') => push(&mut bytes, b'\\'),
+        let (byte, length) = match after.as_bytes().first() {
+            Some(b'n') => (b'\n', 1),
+            Some(b't') => (b'\t', 1),
+            Some(b'\\') => (b'\\', 1),
             Some(b'x') => {
                 let digits =
                     after.get(1..3).filter(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                push(&mut bytes, byte.ok_or_else(|| invalid_escape(after))?) + 2
+                (byte.ok_or_else(|| invalid_escape(after))?, 3)
             }
             Some(_) | None => return Err(invalid_escape(after)),
         };
+        bytes.push(byte);
         rest = &after[length..];
     }
     bytes.extend_from_slice(rest.as_bytes());
     Ok(bytes)
-}
-
-fn push(bytes: &mut Vec<u8>, byte: u8) -> usize {
-    bytes.push(byte);
-    1
 }
 
 fn invalid_escape(after: &str) -> anyhow::Error {

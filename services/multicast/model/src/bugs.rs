@@ -1,10 +1,10 @@
 //! The bugs that `setup bug=NAME` and `ensemble test multicast --bug NAME` inject.
 
-use multicast_protocol::{Batch, Clock, Message, Multicast, Packet};
+use multicast_protocol::{Clock, Message, Multicast, Packet};
 use protocol::{Effect, Input, NodeId};
-use simulator::{Bug, Mutation};
+use simulator::{Bug, Mutation, change_input};
 
-use crate::labels;
+use crate::{MulticastModel, labels};
 
 pub(crate) const ALL: &[Bug<Multicast>] = &[
     Bug {
@@ -17,13 +17,13 @@ pub(crate) const ALL: &[Bug<Multicast>] = &[
         name: "forget-pending",
         about: "A node begins a view without the queued texts that it still has to deliver",
         test: "partitions",
-        mutation: || Box::new(ForgetPending::default()),
+        mutation: || change_input::<MulticastModel>(forget_pending),
     },
     Bug {
         name: "ignore-latest-state",
         about: "A node that was partitioned leads the next view, although others have newer texts",
         test: "partitions",
-        mutation: || Box::new(IgnoreLatestState::default()),
+        mutation: || change_input::<MulticastModel>(ignore_latest_state),
     },
 ];
 
@@ -63,49 +63,21 @@ fn packet(message: &mut Message) -> Option<&mut Packet> {
     }
 }
 
-#[derive(Default)]
-struct ForgetPending {
-    /// The batches that were removed from this step's input.
-    forgotten: Vec<Batch>,
-}
-
-impl Mutation<Multicast> for ForgetPending {
-    fn input(&mut self, _: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
-        if let Input::Message(_, Message::StartView(start)) = &mut input {
-            self.forgotten.extend(start.pending.extract_if(.., |batch| !batch.posts.is_empty()));
-        }
-        Some(input)
-    }
-
-    fn effects(&mut self, node: NodeId, _: &Multicast, _: &mut Effects) -> Option<String> {
-        let batches = std::mem::take(&mut self.forgotten);
-        (!batches.is_empty())
-            .then(|| format!("{node} begins a view without {}", labels::texts(&batches)))
-    }
+fn forget_pending(_: &Multicast, input: &mut Input<Multicast>) -> Option<String> {
+    let Input::Message(_, Message::StartView(start)) = input else { return None };
+    let batches: Vec<_> = start.pending.extract_if(.., |batch| !batch.posts.is_empty()).collect();
+    (!batches.is_empty()).then(|| format!("begins a view without {}", labels::texts(&batches)))
 }
 
 /// Makes the other nodes appear to have no later view than this one.
-#[derive(Default)]
-struct IgnoreLatestState {
-    /// The sender of this step's input, if its promise reports a later view.
-    ignored: Option<NodeId>,
-}
-
-impl Mutation<Multicast> for IgnoreLatestState {
-    fn input(&mut self, node: &Multicast, mut input: Input<Multicast>) -> Option<Input<Multicast>> {
-        if let Input::Message(_, Message::Heartbeat(heartbeat)) = &mut input {
-            heartbeat.view = heartbeat.view.min(node.view_id());
-        } else if let Input::Message(from, Message::DoViewChange(state)) = &mut input
-            && node.view_id() < state.last_normal
-        {
-            self.ignored = Some(*from);
-            state.last_normal = node.view_id();
-        }
-        Some(input)
+fn ignore_latest_state(node: &Multicast, input: &mut Input<Multicast>) -> Option<String> {
+    if let Input::Message(_, Message::Heartbeat(heartbeat)) = input {
+        heartbeat.view = heartbeat.view.min(node.view_id());
+    } else if let Input::Message(from, Message::DoViewChange(state)) = input
+        && node.view_id() < state.last_normal
+    {
+        state.last_normal = node.view_id();
+        return Some(format!("leads with its own state, although {from} has a later one"));
     }
-
-    fn effects(&mut self, node: NodeId, _: &Multicast, _: &mut Effects) -> Option<String> {
-        let other = self.ignored.take()?;
-        Some(format!("{node} leads with its own state, although {other} has a later one"))
-    }
+    None
 }

@@ -47,22 +47,16 @@ pub(crate) fn delivered(effects: &[Effect<Multicast>]) -> impl Iterator<Item = &
     })
 }
 
-fn plain(kind: &str, color: u8, text: &str, fields: Vec<(&'static str, String)>) -> Label {
-    Label { kind: kind.to_owned(), text: text.to_owned(), color, fields, ..Label::default() }
-}
-
 pub(crate) fn label(message: &Message) -> Label {
-    let view_change = |kind, color, word, view: ViewId, fields: Vec<_>| {
-        let fields = [vec![("view-number", view.number.to_string())], fields].concat();
-        plain(kind, color, &format!("{word} {}", view.number), fields)
+    let view_change = |kind: &str, word: &str, color, ViewId { number, .. }: ViewId| {
+        Label::new(kind, format!("{word} {number}"), color).with_field("view-number", number)
     };
     match message {
         Message::Frame(frame) => textbook_label(&frame.message),
-        Message::Direct(Direct { text, clock }) => {
-            let fields = vec![("text", text.clone()), ("clock", clock.count().to_string())];
-            plain("Message", 1, &quote(text), fields)
-        }
-        Message::Hello(_) => Label { is_routine: true, ..plain("Hello", 6, "", Vec::new()) },
+        Message::Direct(Direct { text, clock }) => Label::new("Message", quote(text), 1)
+            .with_field("text", text)
+            .with_field("clock", clock.count()),
+        Message::Hello(_) => Label { is_routine: true, ..Label::new("Hello", "", 6) },
         Message::Packet(packet) => packet_label(packet),
         Message::Heartbeat(heartbeat) => match &heartbeat.packet {
             Some(packet) if !packet.batches.is_empty() => {
@@ -71,45 +65,40 @@ pub(crate) fn label(message: &Message) -> Label {
             packet => {
                 let mut fields = vec![("receives from", list(&heartbeat.receives_from))];
                 fields.extend(packet.iter().flat_map(|packet| packet_label(packet).fields));
-                Label { is_routine: true, ..plain("Heartbeat", 6, "", fields) }
+                Label { is_routine: true, fields, ..Label::new("Heartbeat", "", 6) }
             }
         },
         Message::StartViewChange(change) => {
-            view_change("StartViewChange", 3, "propose", change.view, Vec::new())
+            view_change("StartViewChange", "propose", 3, change.view)
         }
         Message::DoViewChange(state) => {
-            let fields = vec![
-                ("last normal view", state.last_normal.number.to_string()),
-                ("clock", state.clock.count().to_string()),
-                ("delivered up to", timestamp(state.delivered)),
-                ("queue", texts(&state.pending)),
-            ];
-            let label = view_change("DoViewChange", 7, "promise", state.view, fields);
-            Label { is_response: true, ..label }
+            Label { is_response: true, ..view_change("DoViewChange", "promise", 7, state.view) }
+                .with_field("last normal view", state.last_normal.number)
+                .with_field("clock", state.clock.count())
+                .with_field("delivered up to", timestamp(state.delivered))
+                .with_field("queue", texts(&state.pending))
         }
-        Message::StartView(start) => {
-            let fields = vec![
-                ("members", list(&start.members)),
-                ("clock", start.clock.count().to_string()),
-                ("missed texts", texts(&start.history)),
-                ("queue", texts(&start.pending)),
-            ];
-            view_change("StartView", 2, "start", start.view, fields)
-        }
+        Message::StartView(start) => view_change("StartView", "start", 2, start.view)
+            .with_field("members", list(&start.members))
+            .with_field("clock", start.clock.count())
+            .with_field("missed texts", texts(&start.history))
+            .with_field("queue", texts(&start.pending)),
     }
 }
 
 fn textbook_label(message: &lamport::Message<Content>) -> Label {
     let clock = message.clock.count();
-    let clock_field = ("clock", clock.to_string());
     match &message.kind {
         Kind::Message(content) => {
             let texts = list(content.posts.iter().map(post));
-            plain("MESSAGE", 0, &format!("{texts} {clock}"), vec![clock_field, ("text", texts)])
+            Label::new("MESSAGE", format!("{texts} {clock}"), 0)
+                .with_field("clock", clock)
+                .with_field("text", texts)
         }
         Kind::Ack(of) => {
-            let fields = vec![clock_field, ("acknowledges", timestamp(*of))];
-            Label { is_response: true, ..plain("ACK", 4, &format!("ACK {clock}"), fields) }
+            Label { is_response: true, ..Label::new("ACK", format!("ACK {clock}"), 4) }
+                .with_field("clock", clock)
+                .with_field("acknowledges", timestamp(*of))
         }
     }
 }
@@ -121,9 +110,9 @@ fn packet_label(packet: &Packet) -> Label {
         ("acknowledged clocks", acks.collect::<Vec<_>>().join(", ")),
     ];
     let Some(first) = packet.batches.first() else {
-        return Label { is_response: true, ..plain("Ack", 4, "ack", fields) };
+        return Label { is_response: true, fields, ..Label::new("Ack", "ack", 4) };
     };
     fields.push(("timestamp", list(packet.batches.iter().map(|batch| timestamp(batch.timestamp)))));
     fields.push(("text", texts(&packet.batches)));
-    plain("Text", 0, &timestamp(first.timestamp), fields)
+    Label { fields, ..Label::new("Text", timestamp(first.timestamp), 0) }
 }

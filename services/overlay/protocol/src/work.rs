@@ -47,7 +47,7 @@ impl Team {
 }
 
 /// A set of teams.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Teams(u8);
 
 impl Teams {
@@ -72,15 +72,7 @@ impl Teams {
 
 impl From<Team> for Teams {
     fn from(team: Team) -> Self {
-        Self::from_iter([team])
-    }
-}
-
-impl FromIterator<Team> for Teams {
-    fn from_iter<I: IntoIterator<Item = Team>>(teams: I) -> Self {
-        let mut set = Self::default();
-        teams.into_iter().for_each(|team| set.insert(team));
-        set
+        Self(1 << team as u8)
     }
 }
 

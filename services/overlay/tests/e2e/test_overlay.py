@@ -13,7 +13,6 @@ from support.wait import wait_until
 
 # The complete response of process A, as the original spec (docs/origin.md) defines it.
 COMPLETE = "A|B|C-processed;B-processed;E|F-processed;D-processed;E-processed"
-# One leader, two team leaders, three workers.
 
 
 def call_leader(path: str, **fields):

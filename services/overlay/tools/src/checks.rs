@@ -195,6 +195,7 @@ fn find_gap(response: &Response) -> Option<String> {
 mod tests {
     use std::time::Duration;
 
+    use overlay::config::Config;
     use overlay_protocol::Totals;
     use serde_json::json;
     use testing::checks::{CheckHarness, ObservedNode};
@@ -202,19 +203,12 @@ mod tests {
     use super::*;
 
     const NO_SILENT_OMISSION: &str = "overlay/no-silent-omission";
-    const PROCESSES: [(&str, &str, &str, &[&str]); 6] = [
-        ("A", "leader", "green", &["B", "E"]),
-        ("B", "team_leader", "green", &["A", "C", "D"]),
-        ("C", "worker", "green", &["B"]),
-        ("D", "worker", "pink", &["B", "E"]),
-        ("E", "team_leader", "pink", &["A", "F", "D"]),
-        ("F", "worker", "pink", &["E"]),
-    ];
 
-    fn observed_node(index: usize, active: u64) -> ObservedNode {
-        let (name, role, team, neighbors) = PROCESSES[index];
+    fn observed_node(name: &str, active: u64) -> ObservedNode {
+        let config = Config::parse(overlay::TWO_HOSTS).unwrap();
+        let Process { role, team, neighbors, .. } = &config.processes[name];
         let neighbors = neighbors.iter().map(|name| json!([name, true])).collect::<Value>();
-        let view = json!({ "id": name, "role": role, "team": team, "neighbors": neighbors,
+        let view = json!({ "id": name, "role": role, "team": team.name(), "neighbors": neighbors,
             "active": active, "active_limit": 100, "queued": 0, "queue_limit": 200, "host": 1,
             "oldest_wait": Duration::ZERO, "totals": Totals::default() });
         ObservedNode::new(&format!("overlay/{name}"), view)
@@ -222,7 +216,9 @@ mod tests {
 
     fn harness() -> CheckHarness {
         let mut harness = CheckHarness::new(OverlayChecks::default());
-        (0..PROCESSES.len()).for_each(|index| harness.observe(&observed_node(index, 0)));
+        for name in ["A", "B", "C", "D", "E", "F"] {
+            harness.observe(&observed_node(name, 0));
+        }
         harness
     }
 
@@ -284,7 +280,7 @@ mod tests {
         harness.checker.forget(harness.at, "overlay/D");
         harness.checker.on_response(harness.at, &response("ABCEF", ""));
         harness.assert_passed(NO_SILENT_OMISSION);
-        let mut late = observed_node(3, 0);
+        let mut late = observed_node("D", 0);
         late.started = Some(harness.at);
         harness.observe(&late);
         harness.checker.on_response(harness.at + 9_000, &response("ABCEF", ""));
@@ -296,9 +292,9 @@ mod tests {
     #[test]
     fn exceeded_limit_is_detected() {
         let mut harness = harness();
-        harness.observe(&observed_node(0, 100));
+        harness.observe(&observed_node("A", 100));
         harness.assert_passed("overlay/limits");
-        harness.observe(&observed_node(0, 101));
+        harness.observe(&observed_node("A", 101));
         harness.assert_failed(
             "overlay/limits",
             &["overlay/A: 101 requests are active, but the limit is 100"],

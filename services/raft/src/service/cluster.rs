@@ -6,8 +6,8 @@ use raft_protocol::{Member, MemberView};
 use raft_store::replicated::{Request, View};
 use tonic::{Response, Status};
 
-use super::Service;
 use super::store::{CallOptions, Routing};
+use super::{RpcResult, Service};
 use crate::wire;
 
 impl Service {
@@ -56,14 +56,14 @@ impl ClusterService for Service {
     async fn get_status(
         &self,
         _: tonic::Request<pb::GetStatusRequest>,
-    ) -> Result<Response<pb::GetStatusResponse>, Status> {
+    ) -> RpcResult<pb::GetStatusResponse> {
         Ok(Response::new(self.describe(self.view().await?)))
     }
 
     async fn take_snapshot(
         &self,
         _: tonic::Request<pb::TakeSnapshotRequest>,
-    ) -> Result<Response<pb::TakeSnapshotResponse>, Status> {
+    ) -> RpcResult<pb::TakeSnapshotResponse> {
         self.submit(Routing::Redirect, |id, _| Request::Compact(id)).await?;
         let last = self.view().await?.snapshot;
         let written = self.0.node.storage.snapshot_written(last).await;
@@ -74,7 +74,7 @@ impl ClusterService for Service {
     async fn restore(
         &self,
         request: tonic::Request<pb::RestoreRequest>,
-    ) -> Result<Response<pb::RestoreResponse>, Status> {
+    ) -> RpcResult<pb::RestoreResponse> {
         let options = CallOptions::of(request.metadata())?;
         self.restore_step(request.into_inner(), options).await.map(Response::new)
     }

@@ -8,7 +8,7 @@ use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_server::RaftService as _;
 use tonic::{Request, Response, Status};
 
-use super::Service;
+use super::{RpcResult, Service};
 
 pub(super) struct CompatService(Service);
 
@@ -21,21 +21,21 @@ impl RaftService for CompatService {
     async fn request_vote(
         &self,
         request: Request<compat::RequestVoteRequest>,
-    ) -> Result<Response<compat::RequestVoteResponse>, Status> {
+    ) -> RpcResult<compat::RequestVoteResponse> {
         self.0.on_lab_request_vote(request).await.map(Response::new)
     }
 
     async fn append_entries(
         &self,
         request: Request<compat::AppendEntriesRequest>,
-    ) -> Result<Response<compat::AppendEntriesResponse>, Status> {
+    ) -> RpcResult<compat::AppendEntriesResponse> {
         self.0.on_lab_append_entries(request).await.map(Response::new)
     }
 
     async fn get_leader(
         &self,
         request: Request<compat::GetLeaderRequest>,
-    ) -> Result<Response<compat::GetLeaderResponse>, Status> {
+    ) -> RpcResult<compat::GetLeaderResponse> {
         let leader = self.0.get_leader(request.map(|_| pb::GetLeaderRequest {})).await?;
         let pb::GetLeaderResponse { id, address } = leader.into_inner();
         if id.is_none() && self.0.0.node.is_textbook {
@@ -51,7 +51,7 @@ impl RaftService for CompatService {
     async fn suspend(
         &self,
         request: Request<compat::SuspendRequest>,
-    ) -> Result<Response<compat::SuspendResponse>, Status> {
+    ) -> RpcResult<compat::SuspendResponse> {
         self.0.suspend_for(request.get_ref().period.into())?;
         Ok(Response::new(compat::SuspendResponse {}))
     }
@@ -59,7 +59,7 @@ impl RaftService for CompatService {
     async fn set_val(
         &self,
         request: Request<compat::SetValRequest>,
-    ) -> Result<Response<compat::SetValResponse>, Status> {
+    ) -> RpcResult<compat::SetValResponse> {
         let native =
             request.map(|set| pb::SetValRequest { key: set.key, value: set.value.to_string() });
         Ok(self.0.set_val(native).await?.map(|set| compat::SetValResponse { success: set.success }))
@@ -68,7 +68,7 @@ impl RaftService for CompatService {
     async fn get_val(
         &self,
         request: Request<compat::GetValRequest>,
-    ) -> Result<Response<compat::GetValResponse>, Status> {
+    ) -> RpcResult<compat::GetValResponse> {
         let found = self.0.get_val(request.map(|get| pb::GetValRequest { key: get.key })).await?;
         let pb::GetValResponse { success, value } = found.into_inner();
         let not_a_number =

@@ -24,11 +24,11 @@ use proto::v3electionpb::election_server::ElectionServer;
 use proto::v3lockpb::lock_server::LockServer;
 use protocol::NodeId;
 use raft_store::{Action, Revision, StoreError};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use self::budget::{EncodingCost, LARGE_BYTES};
 use super::store::{CallOptions, unpack};
-use super::{MESSAGE_LIMIT, Service, unexpected_response};
+use super::{MESSAGE_LIMIT, RpcResult, Service, unexpected_response};
 
 /// The etcd version that the store was tested against. Clients use it to choose features.
 const VERSION: &str = "3.5.30";
@@ -73,7 +73,7 @@ impl Service {
         &self,
         request: Request<WireRequest>,
         expected: fn(WireResponse) -> Option<T>,
-    ) -> Result<Response<T>, Status> {
+    ) -> RpcResult<T> {
         let options = CallOptions::of(request.metadata())?;
         let is_stale = convert::is_serializable(request.get_ref());
         let cost = request.extensions().get().map_or(1, |EncodingCost(cost)| *cost);
@@ -100,19 +100,13 @@ impl Service {
 
 #[tonic::async_trait]
 impl Kv for Service {
-    async fn range(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<pb::RangeResponse>, Status> {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> RpcResult<pb::RangeResponse> {
         let expected =
             |reply| if let WireResponse::ResponseRange(reply) = reply { Some(reply) } else { None };
         self.operate(request.map(WireRequest::RequestRange), expected).await
     }
 
-    async fn put(
-        &self,
-        request: Request<pb::PutRequest>,
-    ) -> Result<Response<pb::PutResponse>, Status> {
+    async fn put(&self, request: Request<pb::PutRequest>) -> RpcResult<pb::PutResponse> {
         let expected =
             |reply| if let WireResponse::ResponsePut(reply) = reply { Some(reply) } else { None };
         self.operate(request.map(WireRequest::RequestPut), expected).await
@@ -121,17 +115,14 @@ impl Kv for Service {
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+    ) -> RpcResult<pb::DeleteRangeResponse> {
         let expected = |reply| {
             if let WireResponse::ResponseDeleteRange(reply) = reply { Some(reply) } else { None }
         };
         self.operate(request.map(WireRequest::RequestDeleteRange), expected).await
     }
 
-    async fn txn(
-        &self,
-        request: Request<pb::TxnRequest>,
-    ) -> Result<Response<pb::TxnResponse>, Status> {
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> RpcResult<pb::TxnResponse> {
         let expected =
             |reply| if let WireResponse::ResponseTxn(reply) = reply { Some(reply) } else { None };
         self.operate(request.map(WireRequest::RequestTxn), expected).await
@@ -140,7 +131,7 @@ impl Kv for Service {
     async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
+    ) -> RpcResult<pb::CompactionResponse> {
         let action = Action::Compact(request.get_ref().revision);
         let (revision, _) =
             unpack(self.propose(action, CallOptions::of(request.metadata())?).await?)?;

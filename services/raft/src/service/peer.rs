@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tonic::{Code, Request, Response, Status};
 
 use super::error::status_with_reason;
-use super::{Service, lock, unexpected_response};
+use super::{RpcResult, Service, lock, unexpected_response};
 use crate::wire;
 
 /// How long the protocol may take to respond to `RequestVote` or `AppendEntries`.
@@ -70,7 +70,7 @@ impl PeerService for Service {
     async fn request_vote(
         &self,
         request: Request<pb::RequestVoteRequest>,
-    ) -> Result<Response<pb::RequestVoteResponse>, Status> {
+    ) -> RpcResult<pb::RequestVoteResponse> {
         let from = NodeId(request.get_ref().candidate_id);
         let message = wire::decode_request_vote(request.get_ref())?;
         let response = self.call_protocol(from, message, RpcKind::RequestVote).await?;
@@ -86,7 +86,7 @@ impl PeerService for Service {
     async fn append_entries(
         &self,
         request: Request<pb::AppendEntriesRequest>,
-    ) -> Result<Response<pb::AppendEntriesResponse>, Status> {
+    ) -> RpcResult<pb::AppendEntriesResponse> {
         let from = NodeId(request.get_ref().leader_id);
         let message = wire::decode_append_entries(request.into_inner())?;
         let response = self.call_protocol(from, message, RpcKind::AppendEntries).await?;

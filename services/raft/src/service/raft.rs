@@ -10,10 +10,10 @@ use proto::etcdserverpb::request_op::Request as Wire;
 use raft_store::Output;
 use tonic::{Code, Request, Response, Status};
 
-use super::Service;
 use super::error::status_with_reason;
 use super::etcd::convert::decode;
 use super::store::{CallOptions, Routing};
+use super::{RpcResult, Service};
 
 const SUSPEND_LIMIT: u32 = 600;
 const OPTIONS: CallOptions = CallOptions { routing: Routing::WITHOUT_WAIT, session_sequence: None };
@@ -38,7 +38,7 @@ impl RaftService for Service {
     async fn get_leader(
         &self,
         _: Request<pb::GetLeaderRequest>,
-    ) -> Result<Response<pb::GetLeaderResponse>, Status> {
+    ) -> RpcResult<pb::GetLeaderResponse> {
         let view = self.view().await?;
         let leader = view.leader.or(view.vote);
         let address = leader.and_then(|leader| self.address(leader)).unwrap_or_default();
@@ -48,25 +48,19 @@ impl RaftService for Service {
     async fn suspend(
         &self,
         request: Request<pb::SuspendRequest>,
-    ) -> Result<Response<pb::SuspendResponse>, Status> {
+    ) -> RpcResult<pb::SuspendResponse> {
         self.suspend_for(request.get_ref().period.into())?;
         Ok(Response::new(pb::SuspendResponse {}))
     }
 
-    async fn set_val(
-        &self,
-        request: Request<pb::SetValRequest>,
-    ) -> Result<Response<pb::SetValResponse>, Status> {
+    async fn set_val(&self, request: Request<pb::SetValRequest>) -> RpcResult<pb::SetValResponse> {
         let pb::SetValRequest { key, value } = request.into_inner();
         let put = etcd::PutRequest { key: key.into(), value: value.into(), ..<_>::default() };
         self.execute(decode(Wire::RequestPut(put))?, false, OPTIONS, |_, _| ()).await?;
         Ok(Response::new(pb::SetValResponse { success: true }))
     }
 
-    async fn get_val(
-        &self,
-        request: Request<pb::GetValRequest>,
-    ) -> Result<Response<pb::GetValResponse>, Status> {
+    async fn get_val(&self, request: Request<pb::GetValRequest>) -> RpcResult<pb::GetValResponse> {
         let get = etcd::RangeRequest { key: request.into_inner().key.into(), ..<_>::default() };
         let text = |_, output| {
             let Output::Range(found) = output else { return None };

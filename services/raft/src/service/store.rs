@@ -19,7 +19,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use super::etcd::convert::store_error;
-use super::{Service, shutting_down, unexpected_response};
+use super::{RpcResult, Service, shutting_down, unexpected_response};
 
 const ROUTE_KEY: &str = "ensemble-route";
 const SESSION_KEY: &str = "ensemble-session";
@@ -233,7 +233,7 @@ impl SessionService for Service {
     async fn open_session(
         &self,
         request: tonic::Request<pb::OpenSessionRequest>,
-    ) -> Result<Response<pb::OpenSessionResponse>, Status> {
+    ) -> RpcResult<pb::OpenSessionResponse> {
         let response = self.propose(Action::OpenSession, CallOptions::of(request.metadata())?);
         let (_, Output::Opened(session)) = unpack(response.await?)? else {
             return Err(unexpected_response());
@@ -244,7 +244,7 @@ impl SessionService for Service {
     async fn close_session(
         &self,
         request: tonic::Request<pb::CloseSessionRequest>,
-    ) -> Result<Response<pb::CloseSessionResponse>, Status> {
+    ) -> RpcResult<pb::CloseSessionResponse> {
         let action = Action::CloseSession(SessionId(request.get_ref().session));
         unpack(self.propose(action, CallOptions::of(request.metadata())?).await?)?;
         Ok(Response::new(pb::CloseSessionResponse {}))

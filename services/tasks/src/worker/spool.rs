@@ -166,11 +166,7 @@ mod tests {
     use super::*;
 
     async fn wait_for_file(path: &Path) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !path.is_file() {
-            assert!(Instant::now() < deadline, "{} was not written", path.display());
-            sleep(SPOOL_DELAY).await;
-        }
+        testing::wait::until_ok(async || path.is_file().then_some(()).ok_or(path)).await;
     }
 
     #[tokio::test]

@@ -38,13 +38,8 @@ pub(crate) fn describe_node(view: &View) -> String {
 }
 
 pub(crate) fn label(message: &Message) -> Label {
-    let label = |kind: &str, color, text: &str, fields| Label {
-        kind: kind.to_owned(),
-        color,
-        text: text.to_owned(),
-        fields,
-        ..Label::default()
-    };
+    let label =
+        |kind: &str, color, text: &str, fields| Label { fields, ..Label::new(kind, text, color) };
     let routine =
         |kind, color, fields| Label { is_routine: true, ..label(kind, color, "", fields) };
     let response = |label| Label { is_response: true, ..label };

@@ -38,14 +38,7 @@ pub(crate) fn label(datagram: &Datagram) -> Label {
     }
     fields.push(("client's port", datagram.port.to_string()));
     let is_response = matches!(kind, "ServerHello" | "Ack" | "Stored");
-    Label {
-        kind: kind.to_owned(),
-        text,
-        color,
-        is_response,
-        is_routine: kind == "Progress",
-        fields,
-    }
+    Label { is_response, is_routine: kind == "Progress", fields, ..Label::new(kind, text, color) }
 }
 
 fn fields(message: &Message) -> Vec<(&'static str, String)> {

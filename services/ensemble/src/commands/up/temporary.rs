@@ -61,9 +61,7 @@ impl Drop for Temporary {
 pub(in crate::commands) async fn remove_leftovers(directory: &StateDirectory) -> Result<()> {
     if directory.path().join(MARKER).exists() {
         let lock = directory.lock().await?;
-        if let Ok(Some(last)) = directory.read() {
-            preflight::wait_for_orphans(&last).await;
-        }
+        preflight::wait_for_orphans(directory).await;
         drop(Temporary::mark(directory, &lock, true)?);
     }
     Ok(())

@@ -43,11 +43,6 @@ impl Backoff {
     pub fn reset(&mut self) {
         self.bound = None;
     }
-
-    /// Returns true if an attempt has failed since the last reset.
-    pub fn is_active(&self) -> bool {
-        self.bound.is_some()
-    }
 }
 
 #[cfg(test)]
@@ -62,12 +57,12 @@ mod tests {
     fn delays_double_up_to_the_maximum_and_restart_after_a_reset() {
         let mut backoff = BACKOFF;
         for _ in 0..100 {
-            assert!(!backoff.is_active());
+            assert!(backoff.bound.is_none());
             for bound_ms in [100, 200, 400, 500, 500] {
                 let delay_ms = backoff.next_delay().as_millis();
                 assert!((bound_ms / 2..=bound_ms).contains(&delay_ms), "{delay_ms} of {bound_ms}");
             }
-            assert!(backoff.is_active());
+            assert!(backoff.bound.is_some());
             backoff.reset();
         }
     }

@@ -80,22 +80,6 @@ pub enum Direction {
 }
 
 impl Injection {
-    /// The name in lower case.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Self::Pause { .. } => "pause",
-            Self::Kill => "kill",
-            Self::PowerLoss => "power-loss",
-            Self::Partition { .. } => "partition",
-            Self::Delay { .. } => "delay",
-            Self::Loss { .. } => "loss",
-            Self::Bandwidth { .. } => "bandwidth",
-            Self::Stall { .. } => "stall",
-            Self::Stop => "stop",
-            Self::Heal => "heal",
-        }
-    }
-
     /// Injects the fault into the process at this address, which needs `ENSEMBLE_FAULTS=on`.
     pub async fn inject(&self, connector: &Connector, address: &str) -> Result<(), InjectError> {
         let mut client = connect(connector, address).await?;

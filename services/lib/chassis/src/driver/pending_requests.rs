@@ -35,11 +35,6 @@ impl<P: Protocol, O> PendingRequests<P, O> {
         Self { inbox, forget, next: AtomicU64::new(1), waiting: Mutex::default() }
     }
 
-    /// Returns a new id, for a request whose outcome does not arrive through [`Self::complete`].
-    pub fn request_id(&self) -> RequestId {
-        RequestId(self.next.fetch_add(1, Ordering::Relaxed))
-    }
-
     /// Whether no caller waits.
     pub fn is_empty(&self) -> bool {
         self.waiting().is_empty()
@@ -48,7 +43,7 @@ impl<P: Protocol, O> PendingRequests<P, O> {
     /// Sends a request to the protocol and waits for its outcome. Returns `None` if the protocol
     /// ended before it received the request.
     pub async fn call(&self, request: impl FnOnce(RequestId) -> P::Request) -> Option<O> {
-        let request_id = self.request_id();
+        let request_id = RequestId(self.next.fetch_add(1, Ordering::Relaxed));
         let (response, outcome) = oneshot::channel();
         self.waiting().insert(request_id, response);
         let _guard = CancelGuard { pending: self, request_id };

@@ -2,7 +2,7 @@
 //! fields.
 
 use prost::bytes::Bytes;
-use proto::ensemble::peers::v1::{Timing, TraceContext};
+use proto::ensemble::peers::v1::LinkRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -16,18 +16,12 @@ const INITIAL_CAPACITY: usize = 256;
 /// The first byte of a message that carries fingerprints. MessagePack never uses this byte.
 pub(super) const FINGERPRINTS: u8 = 0xC1;
 
-/// What a link carries in either direction.
-#[derive(Debug)]
-pub(super) struct Frame {
-    pub(super) message: Bytes,
-    pub(super) traces: Vec<TraceContext>,
-    pub(super) timing: Option<Timing>,
-}
+/// What a link carries in either direction. A `LinkResponse` has the same fields.
+pub(super) type Frame = LinkRequest;
 
-impl From<Bytes> for Frame {
-    fn from(message: Bytes) -> Self {
-        Self { message, traces: Vec::new(), timing: None }
-    }
+/// Returns a frame without traces or timing.
+pub(super) fn plain_frame(message: Bytes) -> Frame {
+    Frame { message, traces: Vec::new(), timing: None }
 }
 
 pub(super) fn encode_fingerprints(fingerprints: &[u64]) -> Bytes {

@@ -16,16 +16,18 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
-use super::codec::Frame;
+use super::Peer;
+use super::codec::{Frame, plain_frame};
 use super::delay::LinkDelay;
 use super::ping::Liveness;
-use super::{Peer, reconnect};
 use crate::client::Backoff;
 use crate::peers::queue::{Outgoing, Queue};
 use crate::telemetry::traffic::Counter;
 
 /// The last message from a node that is stopping. No other message is empty.
 pub(super) const STOPPING: Bytes = Bytes::new();
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), MAX_RETRY_DELAY);
 const REJECTED_DELAY: Duration = Duration::from_secs(2);
 
 /// A stream between two nodes. Of two streams, the one with the higher rank is kept.
@@ -127,7 +129,7 @@ impl PeerLink {
             liveness: Liveness::default(),
             queue: Queue::new(sent),
             retry_at: None,
-            backoff: reconnect::BACKOFF,
+            backoff: BACKOFF,
             is_rejected: false,
         }
     }
@@ -142,15 +144,15 @@ impl PeerLink {
     }
 
     /// Queues a message. Returns false if the queue is full.
-    pub(super) fn push(&mut self, frame: impl Into<Frame>) -> bool {
+    pub(super) fn push(&mut self, frame: Frame) -> bool {
         self.used.store(true, Ordering::Relaxed);
         self.last_push = Instant::now();
-        self.queue.push(frame.into())
+        self.queue.push(frame)
     }
 
     /// Queues a ping, which does not keep an idle link open.
     pub(super) fn push_ping(&self, ping: Bytes) {
-        self.queue.push(ping.into());
+        self.queue.push(plain_frame(ping));
     }
 
     /// How long to wait before the next attempt.
@@ -249,7 +251,12 @@ impl PeerLink {
             return false;
         }
         self.broken_streams += u64::from(has_broken);
-        self.retry_at = Some(Instant::now() + reconnect::delay(&mut self.backoff, since.elapsed()));
+        // Only a stable connection resets the backoff, so that a peer that closes connections at
+        // once is not flooded with attempts.
+        if since.elapsed() >= MAX_RETRY_DELAY {
+            self.backoff.reset();
+        }
+        self.retry_at = Some(Instant::now() + self.backoff.next_delay());
         self.close();
         true
     }
@@ -259,7 +266,7 @@ impl PeerLink {
         // The spans must end before the last export.
         self.liveness.unacknowledged.clear();
         if self.is_open() {
-            self.push(STOPPING);
+            self.push(plain_frame(STOPPING));
             self.close();
         }
     }

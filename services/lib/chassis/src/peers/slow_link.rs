@@ -78,7 +78,7 @@ impl Links {
             for (index, link) in links.values_mut().filter(|link| link.is_open()).enumerate() {
                 let is_chosen = index < WARNINGS_LIMIT || link.peer.id == to;
                 if is_chosen && !self.0.faults.is_partitioned_from(link.peer.id) {
-                    push(link, earlier, PROGRESS.into());
+                    push(link, earlier, codec::plain_frame(PROGRESS));
                 }
             }
         }
@@ -178,7 +178,7 @@ impl<'a, S: Stream<Item = Result<Frame, Status>> + Unpin> Reader<'a, S> {
         // A protocol that does not read its inbox, because its disk is stalled for example, must
         // not look alive to the sender.
         if self.links.0.inbox.is_empty() && self.links.is_linked(self.from) {
-            self.links.push_timed(&mut self.links.links(), self.from, PROGRESS.into());
+            self.links.push_timed(&mut self.links.links(), self.from, codec::plain_frame(PROGRESS));
         }
         self.links.on_progress(self.from).await;
     }

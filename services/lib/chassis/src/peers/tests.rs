@@ -77,24 +77,27 @@ fn identity(id: u64, address: &str) -> Identity {
     Identity { system: "test", version: 1, cluster: "a".into(), me: peer(id, address), seeds: None }
 }
 
+fn new_links(
+    identity: Identity,
+    is_textbook: bool,
+    inbox: Box<dyn AnyInbox>,
+    hooks: Box<dyn Hooks>,
+) -> Links {
+    let connector = Connector::new(None);
+    let faults = InjectedFaults::default();
+    Links::new(connector, Reporting::default(), faults, identity, is_textbook, inbox, hooks)
+}
+
 impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
     fn start(identity: Identity) -> Self {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
-        let (inbox, receiver) = Inbox::new();
+        let (inbox, receiver) = Inbox::<Stub<M>>::new();
         let listener = std::net::TcpListener::bind(&identity.me.address).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let hooks = TestHooks(inbox.clone());
-        let faults = InjectedFaults::default();
-        let peers = Peers::from_parts(
-            Connector::new(None),
-            Reporting::default(),
-            faults,
-            identity,
-            false,
-            inbox,
-            hooks,
-        );
+        let hooks = Box::new(TestHooks(inbox.clone()));
+        let peers =
+            Peers::<Stub<M>>::from_links(new_links(identity, false, Box::new(inbox), hooks));
         let service = peers.service();
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener).unwrap();
@@ -262,7 +265,7 @@ async fn messages_in_flight_arrive_although_their_link_is_removed() {
     for number in 1..=1000 {
         other.send(1, &number);
     }
-    one.peers.remove(NodeId(2));
+    one.peers.links().remove(&NodeId(2));
     for number in 1..=1000 {
         assert_eq!(one.next().await, Event::Message(2, number));
     }
@@ -349,15 +352,8 @@ async fn rejection_of(
 ) -> Status {
     let mut identity = identity(3, "127.0.0.1:3");
     change(&mut identity);
-    let unknown: Peers<Stub<u32>> = Peers::from_parts(
-        Connector::new(None),
-        Reporting::default(),
-        InjectedFaults::default(),
-        identity,
-        is_textbook,
-        Inbox::new().0,
-        (),
-    );
+    let (inbox, _) = Inbox::<Stub<u32>>::new();
+    let unknown = new_links(identity, is_textbook, Box::new(inbox), Box::new(()));
     let mut request = Request::new(tokio_stream::empty());
     attach_handshake(request.metadata_mut(), &unknown.handshake(NodeId(1), 1));
     let address = &node.peers.0.identity.me.address;
@@ -428,12 +424,9 @@ async fn protocol_learns_that_an_address_belongs_to_another_node() {
 
 #[tokio::test]
 async fn least_recently_used_link_is_replaced_at_the_limit() {
-    let (inbox, _) = Inbox::new();
-    let connector = Connector::new(None);
-    let me = identity(0, "127.0.0.1:1");
-    let faults = InjectedFaults::default();
-    let peers: Peers<Stub<u32>> =
-        Peers::from_parts(connector, Reporting::default(), faults, me, false, inbox, ());
+    let (inbox, _) = Inbox::<Stub<u32>>::new();
+    let links = new_links(identity(0, "127.0.0.1:1"), false, Box::new(inbox), Box::new(()));
+    let peers = Peers::<Stub<u32>>::from_links(links);
     let limit = LINKS_LIMIT as u64;
     for id in (1..=limit).chain([1, limit + 1]) {
         peers.add(peer(id, "127.0.0.1:1"));

@@ -10,9 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Hooks, Identity, Links, Reporting, codec};
-use crate::client::channel::Connector;
 use crate::context::Chassis;
-use crate::driver::faults::InjectedFaults;
 use crate::driver::inbox::Inbox;
 use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::{Cause, HopSpans, SYSTEM};
@@ -60,30 +58,20 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         let telemetry = inbox.telemetry.clone();
         let faults = chassis.faults.clone();
         let is_textbook = chassis.common.textbook;
-        let peers =
-            Self::from_parts(connector, reporting, faults, identity, is_textbook, inbox, hooks);
+        let inbox = Box::new(inbox);
+        let hooks = Box::new(hooks);
+        let links = Links::new(connector, reporting, faults, identity, is_textbook, inbox, hooks);
         let requests = Requests::new(&chassis.telemetry, SYSTEM);
-        telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&peers.0))));
-        peers.maintain_until(chassis.shutdown.clone());
-        peers.report_to_observers();
-        if let Some(margin) = &peers.0.margin {
+        telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&links.0))));
+        links.maintain_until(chassis.shutdown.clone());
+        links.report_to_observers();
+        if let Some(margin) = &links.0.margin {
             chassis.waiting.report_transfers(margin.clone());
         }
-        peers
+        Self::from_links(links)
     }
 
-    pub(super) fn from_parts(
-        connector: Connector,
-        reporting: Reporting,
-        faults: InjectedFaults,
-        identity: Identity,
-        is_textbook: bool,
-        inbox: Inbox<P>,
-        hooks: impl Hooks,
-    ) -> Self {
-        let inbox = Box::new(inbox);
-        let links =
-            Links::new(connector, reporting, faults, identity, is_textbook, inbox, Box::new(hooks));
+    pub(super) fn from_links(links: Links) -> Self {
         Self { links, protocol: PhantomData }
     }
 

@@ -29,24 +29,6 @@ struct Rate {
     burst: u32,
 }
 
-/// A leaky bucket: each request adds a unit, and units drain at a constant rate.
-#[derive(Debug, Default)]
-struct Bucket {
-    empty_at: Mutex<Option<Instant>>,
-}
-
-impl Bucket {
-    /// Adds a unit if it fits. Returns how many more would fit, or `None` if the bucket was full.
-    fn add(&self, rate: Rate, now: Instant) -> Option<u32> {
-        let unit = Duration::from_secs(1) / rate.per_second;
-        let mut empty_at = self.empty_at.lock().expect("not poisoned");
-        let level = empty_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now)) + unit;
-        let room = (unit * rate.burst).checked_sub(level)?;
-        *empty_at = Some(now + level);
-        Some(room.div_duration_f64(unit) as u32)
-    }
-}
-
 /// How many requests a caller sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
@@ -56,17 +38,23 @@ pub(crate) enum Caller {
 }
 
 /// The recent request rate of one client connection, which tells a person from a load generator.
+/// It is a leaky bucket: each request adds a unit if that fits, and units drain at a constant rate.
 #[derive(Debug, Default)]
-pub struct RequestRate(Bucket);
+pub struct RequestRate {
+    empty_at: Mutex<Option<Instant>>,
+}
 
 impl RequestRate {
     /// Counts a request.
     pub(crate) fn count(&self, now: Instant) -> Caller {
-        match self.0.add(CONNECTION_RATE, now) {
-            Some(1..) => Caller::Quiet,
-            // A load generator takes each unit as soon as it has drained.
-            Some(0) | None => Caller::Busy,
-        }
+        let unit = Duration::from_secs(1) / CONNECTION_RATE.per_second;
+        let capacity = unit * CONNECTION_RATE.burst;
+        let mut empty_at = self.empty_at.lock().expect("not poisoned");
+        let level = empty_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now)) + unit;
+        let Some(room) = capacity.checked_sub(level) else { return Caller::Busy };
+        *empty_at = Some(now + level);
+        // A load generator takes each unit as soon as it has drained.
+        if room < unit { Caller::Busy } else { Caller::Quiet }
     }
 }
 

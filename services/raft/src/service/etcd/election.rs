@@ -32,7 +32,7 @@ use super::convert;
 use crate::client::txn::{compare, has_revision, operations};
 use crate::lock::{self, Position, Ticket};
 use crate::service::store::{ELECTION_WAIT, Routing};
-use crate::service::{POLL_INTERVAL, ResponseStream, Service, shutting_down};
+use crate::service::{POLL_INTERVAL, ResponseStream, RpcResult, Service, shutting_down};
 
 /// The time to live, in seconds, of the lease for a candidate that brings none, as in etcd.
 const DEFAULT_TTL: i64 = 60;
@@ -227,19 +227,13 @@ fn transaction(condition: pb::Compare, operation: Option<Operation>) -> pb::TxnR
 impl Election for Service {
     type ObserveStream = ResponseStream<LeaderResponse>;
 
-    async fn campaign(
-        &self,
-        request: Request<CampaignRequest>,
-    ) -> Result<Response<CampaignResponse>, Status> {
+    async fn campaign(&self, request: Request<CampaignRequest>) -> RpcResult<CampaignResponse> {
         let (caller, response) = oneshot::channel();
         tokio::spawn(self.clone().run_campaign(request, caller));
         response.await.map_err(|_| shutting_down())?.map(Response::new)
     }
 
-    async fn proclaim(
-        &self,
-        request: Request<ProclaimRequest>,
-    ) -> Result<Response<ProclaimResponse>, Status> {
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> RpcResult<ProclaimResponse> {
         let ProclaimRequest { leader, value } = request.into_inner();
         let put = |LeaderKey { key, lease, .. }| {
             // A key that lost its lease would lead forever.
@@ -257,10 +251,7 @@ impl Election for Service {
         response.ok_or_else(|| Status::unknown("election: not leader"))
     }
 
-    async fn leader(
-        &self,
-        request: Request<LeaderRequest>,
-    ) -> Result<Response<LeaderResponse>, Status> {
+    async fn leader(&self, request: Request<LeaderRequest>) -> RpcResult<LeaderResponse> {
         let first =
             request.map(|leader| pb::RangeRequest { limit: 1, ..lock::queue(&leader.name) });
         let pb::RangeResponse { header, mut kvs, .. } = self.range(first).await?.into_inner();
@@ -268,18 +259,12 @@ impl Election for Service {
         Ok(Response::new(LeaderResponse { header, kv: Some(leader) }))
     }
 
-    async fn observe(
-        &self,
-        request: Request<LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    async fn observe(&self, request: Request<LeaderRequest>) -> RpcResult<Self::ObserveStream> {
         self.check_membership()?;
         Ok(Response::new(self.observe_stream(request.metadata(), request.get_ref().name.clone())))
     }
 
-    async fn resign(
-        &self,
-        request: Request<ResignRequest>,
-    ) -> Result<Response<ResignResponse>, Status> {
+    async fn resign(&self, request: Request<ResignRequest>) -> RpcResult<ResignResponse> {
         let resigned =
             self.as_leader(request.into_inner().leader, |leader| delete(leader.key)).await?;
         Ok(Response::new(ResignResponse { header: resigned.header }))
@@ -288,7 +273,7 @@ impl Election for Service {
 
 #[tonic::async_trait]
 impl Lock for Service {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+    async fn lock(&self, request: Request<LockRequest>) -> RpcResult<LockResponse> {
         let request = request.map(|LockRequest { name, lease }| CampaignRequest {
             name,
             lease,
@@ -298,10 +283,7 @@ impl Lock for Service {
         Ok(Response::new(LockResponse { header, key: leader.unwrap_or_default().key }))
     }
 
-    async fn unlock(
-        &self,
-        request: Request<UnlockRequest>,
-    ) -> Result<Response<UnlockResponse>, Status> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> RpcResult<UnlockResponse> {
         let request =
             request.map(|unlock| pb::DeleteRangeRequest { key: unlock.key, ..<_>::default() });
         Ok(self.delete_range(request).await?.map(|reply| UnlockResponse { header: reply.header }))

@@ -12,7 +12,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::service::store::{CallOptions, Routing, requires_leader, unpack};
-use crate::service::{ResponseStream, Service, shutting_down, unexpected_response};
+use crate::service::{ResponseStream, RpcResult, Service, shutting_down, unexpected_response};
 
 /// The longest time to live in seconds, as in etcd.
 const TTL_LIMIT: i64 = 9_000_000_000;
@@ -110,7 +110,7 @@ impl Lease for Service {
     async fn lease_grant(
         &self,
         request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+    ) -> RpcResult<pb::LeaseGrantResponse> {
         let pb::LeaseGrantRequest { ttl, id } = *request.get_ref();
         if TTL_LIMIT < ttl {
             return Err(Status::out_of_range("etcdserver: too large lease TTL"));
@@ -131,7 +131,7 @@ impl Lease for Service {
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
-    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+    ) -> RpcResult<pb::LeaseRevokeResponse> {
         let action = Action::Revoke(LeaseId(request.get_ref().id));
         let (revision, _) =
             unpack(self.propose(action, CallOptions::of(request.metadata())?).await?)?;
@@ -141,7 +141,7 @@ impl Lease for Service {
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> RpcResult<Self::LeaseKeepAliveStream> {
         self.check_membership()?;
         let (metadata, _, requests) = request.into_parts();
         Ok(Response::new(self.keep_alive_stream(&metadata, requests)))
@@ -150,7 +150,7 @@ impl Lease for Service {
     async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+    ) -> RpcResult<pb::LeaseTimeToLiveResponse> {
         let pb::LeaseTimeToLiveRequest { id, keys } = *request.get_ref();
         let query = Query::Lease { id: LeaseId(id), with_keys: keys };
         let response = self.query(query, Some(Routing::of(request.metadata())?)).await?;
@@ -171,7 +171,7 @@ impl Lease for Service {
     async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
-    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+    ) -> RpcResult<pb::LeaseLeasesResponse> {
         let response = self.query(Query::Leases, Some(Routing::of(request.metadata())?)).await?;
         let (revision, Output::Leases(leases)) = unpack(response)? else {
             return Err(unexpected_response());

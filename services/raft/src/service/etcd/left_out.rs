@@ -7,7 +7,7 @@ use proto::etcdserverpb::auth_server::Auth;
 use proto::etcdserverpb::{AuthRequest, AuthResponse, AuthStatusResponse};
 use tonic::{Request, Response, Status};
 
-use crate::service::Service;
+use crate::service::{RpcResult, Service};
 
 /// The error for an unsupported path, which is a gRPC method or a gateway path without its prefix.
 pub(in crate::service) fn error(path: &str) -> Status {
@@ -42,7 +42,7 @@ pub(in crate::service) fn error(path: &str) -> Status {
 }
 
 impl Service {
-    async fn empty_response(&self) -> Result<Response<AuthResponse>, Status> {
+    async fn empty_response(&self) -> RpcResult<AuthResponse> {
         let header = Some(self.header(self.view().await?.store.revision));
         Ok(Response::new(AuthResponse { header }))
     }
@@ -50,26 +50,20 @@ impl Service {
 
 #[tonic::async_trait]
 impl Auth for Service {
-    async fn auth_status(
-        &self,
-        _: Request<AuthRequest>,
-    ) -> Result<Response<AuthStatusResponse>, Status> {
+    async fn auth_status(&self, _: Request<AuthRequest>) -> RpcResult<AuthStatusResponse> {
         let header = self.empty_response().await?.into_inner().header;
         Ok(Response::new(AuthStatusResponse { header, enabled: false, auth_revision: 1 }))
     }
 
-    async fn auth_disable(
-        &self,
-        _: Request<AuthRequest>,
-    ) -> Result<Response<AuthResponse>, Status> {
+    async fn auth_disable(&self, _: Request<AuthRequest>) -> RpcResult<AuthResponse> {
         self.empty_response().await
     }
 
-    async fn user_list(&self, _: Request<AuthRequest>) -> Result<Response<AuthResponse>, Status> {
+    async fn user_list(&self, _: Request<AuthRequest>) -> RpcResult<AuthResponse> {
         self.empty_response().await
     }
 
-    async fn role_list(&self, _: Request<AuthRequest>) -> Result<Response<AuthResponse>, Status> {
+    async fn role_list(&self, _: Request<AuthRequest>) -> RpcResult<AuthResponse> {
         self.empty_response().await
     }
 }

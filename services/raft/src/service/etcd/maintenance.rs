@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status};
 use super::convert::key_value;
 use super::{VERSION, member_id, node_id};
 use crate::service::store::{CallOptions, Routing, unpack};
-use crate::service::{ResponseStream, Service, shutting_down, unexpected_response};
+use crate::service::{ResponseStream, RpcResult, Service, shutting_down, unexpected_response};
 
 /// The CRC-32C of all keys at a revision, with their values, revisions and leases. Unlike etcd's,
 /// it leaves out the history, so a compaction does not change it.
@@ -30,10 +30,7 @@ fn hash_keys(store: &Store, revision: Revision) -> Result<u32, Status> {
 impl Maintenance for Service {
     type SnapshotStream = ResponseStream<pb::SnapshotResponse>;
 
-    async fn alarm(
-        &self,
-        request: Request<pb::AlarmRequest>,
-    ) -> Result<Response<pb::AlarmResponse>, Status> {
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> RpcResult<pb::AlarmResponse> {
         let options = CallOptions::of(request.metadata())?;
         let request = request.into_inner();
         let is_raised = request.action() == AlarmAction::Activate;
@@ -62,10 +59,7 @@ impl Maintenance for Service {
         Ok(Response::new(pb::AlarmResponse { header: Some(self.header(revision)), alarms }))
     }
 
-    async fn status(
-        &self,
-        _: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusResponse>, Status> {
+    async fn status(&self, _: Request<pb::StatusRequest>) -> RpcResult<pb::StatusResponse> {
         self.check_caught_up_after_restart().await?;
         let view = self.view().await?;
         let mut errors = Vec::new();
@@ -91,22 +85,16 @@ impl Maintenance for Service {
     async fn defragment(
         &self,
         _: Request<pb::DefragmentRequest>,
-    ) -> Result<Response<pb::DefragmentResponse>, Status> {
+    ) -> RpcResult<pb::DefragmentResponse> {
         Ok(Response::new(pb::DefragmentResponse { header: None }))
     }
 
-    async fn hash(
-        &self,
-        request: Request<pb::HashRequest>,
-    ) -> Result<Response<pb::HashResponse>, Status> {
+    async fn hash(&self, request: Request<pb::HashRequest>) -> RpcResult<pb::HashResponse> {
         let response = self.hash_kv(request.map(|_| pb::HashKvRequest { revision: 0 })).await?;
         Ok(response.map(|reply| pb::HashResponse { header: reply.header, hash: reply.hash }))
     }
 
-    async fn hash_kv(
-        &self,
-        request: Request<pb::HashKvRequest>,
-    ) -> Result<Response<pb::HashKvResponse>, Status> {
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> RpcResult<pb::HashKvResponse> {
         let revision = request.get_ref().revision;
         let store = self.copy(None).await?;
         let counts = store.summary();
@@ -123,7 +111,7 @@ impl Maintenance for Service {
     async fn snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> RpcResult<Self::SnapshotStream> {
         let routing = request.get_ref().linearizable.then_some(Routing::of(request.metadata())?);
         self.stream_backup(routing).await.map(Response::new)
     }
@@ -131,7 +119,7 @@ impl Maintenance for Service {
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+    ) -> RpcResult<pb::MoveLeaderResponse> {
         let routing = Routing::of(request.metadata())?;
         let view = self.view().await?;
         let has_route = routing == Routing::Redirect || routing == Routing::WITHOUT_WAIT;

@@ -18,9 +18,9 @@ use raft_store::Query;
 use tonic::{Code, Request, Response, Status};
 
 use super::{member_id, node_id};
-use crate::service::Service;
 use crate::service::error::status_with_reason;
 use crate::service::store::Routing;
+use crate::service::{RpcResult, Service};
 use crate::wire;
 
 /// How long a node may take to respond before it is added.
@@ -148,7 +148,7 @@ impl Cluster for Service {
     async fn member_add(
         &self,
         request: Request<pb::MemberAddRequest>,
-    ) -> Result<Response<pb::MemberAddResponse>, Status> {
+    ) -> RpcResult<pb::MemberAddResponse> {
         let routing = Routing::of(request.metadata())?;
         let request = request.into_inner();
         let address = peer_address(&request.peer_ur_ls)?;
@@ -164,7 +164,7 @@ impl Cluster for Service {
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
+    ) -> RpcResult<pb::MemberRemoveResponse> {
         let change = ConfChange::Remove(node_id(request.get_ref().id));
         let pb::MemberListResponse { header, members } =
             self.change_members(change, Routing::of(request.metadata())?).await?;
@@ -174,7 +174,7 @@ impl Cluster for Service {
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
+    ) -> RpcResult<pb::MemberUpdateResponse> {
         let routing = Routing::of(request.metadata())?;
         let id = node_id(request.get_ref().id);
         let address = peer_address(&request.get_ref().peer_ur_ls)?;
@@ -190,7 +190,7 @@ impl Cluster for Service {
     async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
+    ) -> RpcResult<pb::MemberListResponse> {
         if request.get_ref().linearizable {
             self.query(Query::Revision, Some(Routing::of(request.metadata())?)).await?;
         } else {
@@ -202,7 +202,7 @@ impl Cluster for Service {
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
+    ) -> RpcResult<pb::MemberPromoteResponse> {
         let change = ConfChange::Promote(node_id(request.get_ref().id));
         let pb::MemberListResponse { header, members } =
             self.change_members(change, Routing::of(request.metadata())?).await?;

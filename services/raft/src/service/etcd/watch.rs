@@ -35,7 +35,7 @@ use self::index::{Index, Mailbox};
 use super::convert;
 use crate::service::error::{no_leader, status_with_reason};
 use crate::service::store::{ELECTION_WAIT, Routing, requires_leader};
-use crate::service::{POLL_INTERVAL, ResponseStream, Service, lock, shutting_down};
+use crate::service::{POLL_INTERVAL, ResponseStream, RpcResult, Service, lock, shutting_down};
 
 /// A response ends with the revision that reaches this size, in bytes. Clients accept 4 MiB.
 const RESPONSE_BYTES: usize = 512 << 10;
@@ -516,7 +516,7 @@ impl Watch for Service {
     async fn watch(
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> RpcResult<Self::WatchStream> {
         self.check_membership()?;
         let (metadata, _, requests) = request.into_parts();
         Ok(Response::new(self.watch_stream(&metadata, requests)))

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::http::Uri;
 use axum::response::IntoResponse as _;
 use chassis::GrpcService as _;
+use chassis::RpcResult;
 use chassis::client::channel::Channel;
 use proto::compat::raft_service_client::RaftServiceClient;
 use proto::compat::raft_service_server::{RaftService, RaftServiceServer};
@@ -85,7 +86,7 @@ impl RaftService for LabServer {
     async fn request_vote(
         &self,
         request: Request<RequestVoteRequest>,
-    ) -> Result<Response<lab::RequestVoteResponse>, Status> {
+    ) -> RpcResult<lab::RequestVoteResponse> {
         let mut state = self.0.lock().unwrap();
         let result = state.term < request.get_ref().term;
         state.term = state.term.max(request.get_ref().term);
@@ -95,7 +96,7 @@ impl RaftService for LabServer {
     async fn append_entries(
         &self,
         request: Request<AppendEntriesRequest>,
-    ) -> Result<Response<lab::AppendEntriesResponse>, Status> {
+    ) -> RpcResult<lab::AppendEntriesResponse> {
         let AppendEntriesRequest { term, leader_id } = request.into_inner();
         let mut state = self.0.lock().unwrap();
         let success = state.term <= term;
@@ -109,30 +110,21 @@ impl RaftService for LabServer {
     async fn get_leader(
         &self,
         _: Request<lab::GetLeaderRequest>,
-    ) -> Result<Response<lab::GetLeaderResponse>, Status> {
+    ) -> RpcResult<lab::GetLeaderResponse> {
         let leader_id = self.state().leader.try_into().unwrap();
         let address = if leader_id == 0 { "" } else { "leader:1" }.to_owned();
         Ok(Response::new(lab::GetLeaderResponse { leader_id, address }))
     }
 
-    async fn suspend(
-        &self,
-        _: Request<lab::SuspendRequest>,
-    ) -> Result<Response<lab::SuspendResponse>, Status> {
+    async fn suspend(&self, _: Request<lab::SuspendRequest>) -> RpcResult<lab::SuspendResponse> {
         Ok(Response::new(lab::SuspendResponse {}))
     }
 
-    async fn set_val(
-        &self,
-        _: Request<lab::SetValRequest>,
-    ) -> Result<Response<lab::SetValResponse>, Status> {
+    async fn set_val(&self, _: Request<lab::SetValRequest>) -> RpcResult<lab::SetValResponse> {
         Err(Status::unimplemented("it belongs to the next lab"))
     }
 
-    async fn get_val(
-        &self,
-        _: Request<lab::GetValRequest>,
-    ) -> Result<Response<lab::GetValResponse>, Status> {
+    async fn get_val(&self, _: Request<lab::GetValRequest>) -> RpcResult<lab::GetValResponse> {
         Err(Status::unimplemented("it belongs to the next lab"))
     }
 }
