@@ -1,3 +1,4 @@
 # shellcheck shell=bash
-version=$(crate_version tonic)
-set -- --baselines "a bare tonic $version relay that forwards along the same paths" "$@"
+relay="a bare tonic $(crate_version tonic) relay that forwards along the same paths"
+version=$(install_etcd)
+set -- --etcd "${etcd:?}" --baselines "$relay, and three nodes of etcd $version" "$@"

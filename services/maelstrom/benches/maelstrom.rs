@@ -1,5 +1,5 @@
 //! Benchmarks the host: its startup, how quickly it reaches a verdict, its message routing, its
-//! memory usage, and how often it catches a mistake.
+//! memory usage, how fast it simulates, and how often it catches a mistake.
 //!
 //! This program also runs itself as the host, and the host runs it again as the nodes.
 
@@ -30,11 +30,12 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Parser, Subcommand, ValueEnum};
 use fault_test::Verdict;
 use maelstrom::Progress;
+use maelstrom::scaffold::{self, Language};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use testing::bench::figures::{Figure, Section};
 use testing::bench::spread::Spread;
-use testing::bench::{self, Options, usage};
+use testing::bench::{self, Options, up, usage};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
@@ -97,6 +98,8 @@ enum Part {
     Challenges,
     /// Messages between nodes per second of the host's CPU time
     Routing,
+    /// Simulated runs of the chapter's Raft per minute. Needs Python
+    Simulation,
     /// How often the chapter's test catches each typical Raft mistake
     Mistakes,
 }
@@ -126,6 +129,7 @@ fn main() -> ExitCode {
             Part::Start => start(if options.quick { 1 } else { 9 }).await,
             Part::Challenges => challenges(options.quick).await,
             Part::Routing => routing(if options.quick { 1 } else { 10 }).await,
+            Part::Simulation => simulate_chapter(if options.quick { 2 } else { 30 }),
             Part::Mistakes => Ok(mistakes(if options.quick { 2 } else { 20 })),
         })),
     }
@@ -169,6 +173,29 @@ async fn routing(seconds: u32) -> Result<Vec<Section>> {
     section.add(Figure::new("messages", "per second of that time", messages / cpu_seconds));
     section.add(Figure::new("messages", "per second", messages / f64::from(seconds)));
     section.add(Figure::new("peak memory of the host", "MiB", peak_mib));
+    Ok(vec![section])
+}
+
+fn simulate_chapter(runs: u32) -> Result<Vec<Section>> {
+    // The chapter's correction, without which the test would stop at its first failure.
+    let handlers = include_str!("../examples/raft.py").replace(
+        r#"may_vote = self.role == "follower""#,
+        "may_vote = self.voted_for in (None, candidate)",
+    );
+    let directory = tempfile::tempdir()?;
+    scaffold::create(directory.path(), Language::Python)?;
+    let node = directory.path().join("node.py");
+    let program = format!("\n{handlers}\nnode.run()");
+    fs::write(&node, fs::read_to_string(&node)?.replace("\nnode.run()", &program))?;
+    let flags = format!("--simulate {} --seed 1 --test-count {runs}", raft::FLAGS);
+    let mut test = process::Command::new(up::program()?);
+    test.current_dir(&directory).args(["maelstrom", "test", "--bin=./node.py", "--output=out"]);
+    let started = Instant::now();
+    bench::process::output(test.args(flags.split_whitespace()))?;
+    let rate = f64::from(runs) * 60.0 / started.elapsed().as_secs_f64();
+    let mut section = Section::new("the chapter's Raft in Python, on all cores", "");
+    section.add(Figure::new("simulated runs of 60 s", "per minute", rate));
+    section.note(format!("The options are `{flags}`."));
     Ok(vec![section])
 }
 

@@ -11,6 +11,8 @@ use proto::compat;
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
+use proto::etcdserverpb::PutRequest;
+use proto::etcdserverpb::kv_client::KvClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -36,6 +38,8 @@ pub(super) enum Operation {
     Save,
     /// Send requests through the relay.
     Relay,
+    /// Put new keys into etcd.
+    Put,
 }
 
 /// The nodes that a request passed through, in order, packed as octal digits from 1 to 6.
@@ -58,12 +62,14 @@ impl Path {
     }
 }
 
-/// One connection to each of six nodes, which all clients share.
+/// One connection to each node, which all clients share.
 #[derive(Clone, Debug)]
 pub(super) struct Clients {
     nodes: Vec<NodeServiceClient<Channel>>,
     /// The same connections, for [`Operation::Relay`].
     relays: Vec<OverlayNodeClient<Channel>>,
+    /// The same connections, for [`Operation::Put`].
+    stores: Vec<KvClient<Channel>>,
     addresses: Vec<String>,
     /// The keys to find.
     keys: Arc<[Bytes]>,
@@ -80,12 +86,14 @@ impl Clients {
         let connector = Connector::new(None);
         let mut nodes = Vec::new();
         let mut relays = Vec::new();
+        let mut stores = Vec::new();
         for address in &addresses {
             let channel = connector.connect(address, CONNECT_DEADLINE).await?;
             nodes.push(NodeServiceClient::new(channel.clone()));
+            stores.push(KvClient::new(channel.clone()));
             relays.push(OverlayNodeClient::new(channel));
         }
-        Ok(Self { nodes, relays, addresses, keys, paths: Arc::default() })
+        Ok(Self { nodes, relays, stores, addresses, keys, paths: Arc::default() })
     }
 
     /// Sets the paths of the next requests to the paths of these responses.
@@ -149,7 +157,7 @@ impl Clients {
 
     /// Sends one request, and checks the response.
     async fn request(&mut self, operation: Operation, random: &mut StdRng) -> Result<Path, Status> {
-        let node = random.random_range(0..NODES);
+        let node = random.random_range(0..self.nodes.len());
         match operation {
             Operation::Save => self.save(node, key(random)).await,
             Operation::Find => {
@@ -162,6 +170,12 @@ impl Clients {
                 }
             }
             Operation::Relay => self.relay(random).await,
+            Operation::Put => {
+                let value = ROUTED_RESPONSE.into();
+                let request = PutRequest { key: key(random), value, ..PutRequest::default() };
+                self.stores[node].put(request).await?;
+                Ok(Path::new([node]))
+            }
         }
     }
 

@@ -1,11 +1,18 @@
-//! Starts Chord nodes with their registry, or the relay that serves as their baseline.
+//! Starts Chord nodes with their registry, or one of their baselines.
+
+use std::path::PathBuf;
 
 use anyhow::ensure;
-use testing::bench::baseline;
-use testing::bench::process::{POLL_INTERVAL, until_listening, until_serving};
+use proto::etcdserverpb::PutRequest;
+use proto::etcdserverpb::kv_client::KvClient;
+use testing::bench::process::{
+    POLL_INTERVAL, guarded_command, poll, until_listening, until_serving,
+};
+use testing::bench::{baseline, etcd};
 use testing::cluster::Cluster;
 use testing::commands::Shell;
 use testing::process::command;
+use tonic::transport::Endpoint;
 
 /// The number of nodes in a ring.
 pub(super) const NODES: usize = 6;
@@ -13,6 +20,8 @@ pub(super) const NODES: usize = 6;
 const BITS: &str = "8";
 /// r: the number of copies of an acknowledged write.
 pub(super) const REPLICAS: usize = 3;
+/// Where the nodes keep their data. The system's temporary directory may be in memory.
+const DATA: &str = env!("CARGO_TARGET_TMPDIR");
 
 /// A stable ring of real nodes.
 pub(super) struct Ring {
@@ -32,7 +41,7 @@ impl Ring {
         let registry_address = registry.address(());
         registry.run(());
         until_serving(&registry[()], registry_address, POLL_INTERVAL).await?;
-        let mut nodes = Cluster::new(move |nodes, id: usize| {
+        let mut nodes = Cluster::new_in(DATA, move |nodes, id: usize| {
             let mut node = command(env!("CARGO_BIN_EXE_chord-node"));
             node.args([registry_address, nodes.address(id)]);
             node.env("CHORD_DIRECTORY", nodes.directory().join(id.to_string()));
@@ -47,6 +56,25 @@ impl Ring {
         ensure!(checked.failure.is_none(), "the ring did not stabilize:\n{}", checked.text);
         Ok(Self { nodes, registry })
     }
+}
+
+/// Starts r members of etcd, and waits until each accepts a put.
+pub(super) async fn start_etcd(program: PathBuf) -> anyhow::Result<Cluster<usize>> {
+    let mut nodes = Cluster::new_in(DATA, move |nodes, id| {
+        let mut node = guarded_command(&program);
+        etcd::configure(&mut node, nodes, id, REPLICAS);
+        node
+    });
+    nodes.run_all(1..=REPLICAS);
+    for address in nodes.running_addresses() {
+        let put = async || {
+            let mut client =
+                KvClient::new(Endpoint::new(format!("http://{address}"))?.connect_lazy());
+            Ok(client.put(PutRequest { key: "ready".into(), ..PutRequest::default() }).await?)
+        };
+        poll(&nodes, POLL_INTERVAL, put).await?;
+    }
+    Ok(nodes)
 }
 
 /// Starts a relay in which each process can forward to every other.

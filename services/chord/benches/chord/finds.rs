@@ -12,9 +12,9 @@ use super::cluster::{NODES, Ring, start_relay};
 
 /// The numbers of clients, with a section for each.
 pub(super) const CLIENTS: [usize; 3] = [1, 16, 64];
-pub(super) const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
+const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// What limits the rate when no core is saturated.
-pub(super) const LIMIT: &str = "limited by the network's round trips";
+const LIMIT: &str = "limited by the network's round trips";
 
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let ring = Ring::start(NODES).await?;
@@ -43,11 +43,7 @@ fn section(clients: usize, native: &Rounds, baseline: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    section.add(native.compare_with(baseline, "finds"));
-    for (name, share) in PERCENTILES {
-        section.add(native.compare_latency(baseline, &format!("latency {name}"), share));
-    }
-    section.add(native.compare_cost(baseline, "CPU time of all nodes per request"));
+    compare(&mut section, "finds", native, baseline);
     let [nodes, relays] = [native, baseline].map(|rounds| mean_nodes(&rounds.sum()));
     section.note(format!("a path has {nodes:.2} of our nodes, and {relays:.2} relays"));
     section.note(format!("ours: {}", native.note(LIMIT)));
@@ -55,8 +51,17 @@ fn section(clients: usize, native: &Rounds, baseline: &Rounds) -> Section {
     section
 }
 
+/// Adds the rate, latency and cost of both sides.
+pub(super) fn compare(section: &mut Section, what: &str, native: &Rounds, baseline: &Rounds) {
+    section.add(native.compare_with(baseline, what));
+    for (name, share) in PERCENTILES {
+        section.add(native.compare_latency(baseline, &format!("latency {name}"), share));
+    }
+    section.add(native.compare_cost(baseline, "CPU time of all nodes per request"));
+}
+
 /// The mean number of nodes on a path, including the first and the responsible one.
-pub(super) fn mean_nodes(tally: &Tally) -> f64 {
+fn mean_nodes(tally: &Tally) -> f64 {
     tally.paths.iter().map(|path| Path(*path).len()).sum::<usize>() as f64
         / tally.paths.len() as f64
 }

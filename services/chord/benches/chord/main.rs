@@ -1,5 +1,5 @@
 //! Benchmarks the hash ring: six real nodes against a bare tonic relay whose requests take the same
-//! paths.
+//! paths, and against etcd.
 
 mod clients;
 mod cluster;
@@ -9,6 +9,7 @@ mod restart;
 mod saves;
 mod scale;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,9 @@ use testing::bench::{self, Options, baseline::BaselineServer};
 struct Cli {
     #[command(flatten)]
     options: Options<Part>,
+    /// The etcd binary
+    #[arg(long, value_name = "FILE", default_value = "etcd")]
+    etcd: PathBuf,
     #[command(subcommand)]
     baseline: Option<BaselineServer>,
 }
@@ -36,7 +40,7 @@ enum Part {
     Idle,
     /// Finds per second and their latency, beside the relay
     Finds,
-    /// Saves per second and their latency
+    /// Saves per second and their latency, beside etcd's puts
     Saves,
     /// The time until a node with a full store serves again after a crash
     Restart,
@@ -93,7 +97,7 @@ async fn measure_start(rounds: usize) -> anyhow::Result<Vec<Section>> {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Cli { options, baseline } = Cli::parse();
+    let Cli { options, etcd, baseline } = Cli::parse();
     let schedule = if options.quick { Schedule::QUICK } else { Schedule::THOROUGH };
     bench::run(async {
         if let Some(baseline) = baseline {
@@ -102,7 +106,7 @@ fn main() -> ExitCode {
         let measure = async |part| match part {
             Part::Idle => idle::measure(schedule).await,
             Part::Finds => finds::measure(schedule).await,
-            Part::Saves => saves::measure(schedule).await,
+            Part::Saves => saves::measure(&etcd, schedule).await,
             Part::Restart => restart::measure(schedule).await,
             Part::Up => {
                 let load = async |up: &Up, time| scale::find(&up.nodes("CHORD", 6), 64, time).await;

@@ -5,6 +5,7 @@
 //! hour, but the ratio between a result and its baseline stays nearly constant.
 
 pub mod baseline;
+pub mod etcd;
 pub mod figures;
 pub mod load;
 pub mod process;

@@ -99,6 +99,12 @@ impl<Id: Copy + Debug + Ord> Cluster<Id> {
         self.addresses.get_mut().unwrap().retain(|(owner, _), _| *owner != id);
     }
 
+    /// Moves a node's main port from loopback to another IP address, for its next start.
+    pub fn move_to(&mut self, id: Id, ip: &str) {
+        let address = self.address(id).replace("127.0.0.1", ip);
+        self.addresses.get_mut().unwrap().insert((id, ""), address.leak());
+    }
+
     /// Starts a node, after killing its previous process if there is one.
     pub fn run(&mut self, id: Id) {
         self.run_with(id, &[]);

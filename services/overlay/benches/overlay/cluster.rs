@@ -45,12 +45,18 @@ pub(super) fn relay_node(nodes: &Cluster<char>, id: char) -> Command {
     node
 }
 
-/// Starts processes A to F, waits until all six take part in a request, and checks the result.
+/// Starts processes A to F on loopback.
 pub(super) async fn start(
     launch: fn(&Cluster<char>, char) -> Command,
 ) -> anyhow::Result<Cluster<char>> {
     let mut nodes = Cluster::new(launch);
     nodes.run_all('A'..='F');
+    until_complete(&nodes).await?;
+    Ok(nodes)
+}
+
+/// Waits until all six processes take part in a request, and checks the result.
+pub(super) async fn until_complete(nodes: &Cluster<char>) -> anyhow::Result<()> {
     let attempt = async || {
         let channel = Connector::new(None).connect(nodes.address('A'), REQUEST_DEADLINE).await?;
         let mut client = OverlayNodeClient::new(channel);
@@ -60,7 +66,7 @@ pub(super) async fn start(
         ensure!(response.hops.len() == PROCESSES, "the response is incomplete: {response:?}");
         Ok(response.result)
     };
-    let result = poll(&nodes, POLL_INTERVAL, attempt).await?;
+    let result = poll(nodes, POLL_INTERVAL, attempt).await?;
     ensure!(result == EXPECTED_RESULT, "A returned {result:?} instead of {EXPECTED_RESULT:?}");
-    Ok(nodes)
+    Ok(())
 }

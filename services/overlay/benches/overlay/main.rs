@@ -5,6 +5,7 @@ mod cluster;
 mod idle;
 mod overload;
 mod throughput;
+mod two_hosts;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,7 +20,7 @@ const _: () = assert!(PAYLOAD.len() == 64);
 
 /// Measure the overlay and a baseline in the same run, and compare the results
 ///
-/// All processes listen on loopback and exit with the benchmark.
+/// All processes listen on loopback or in network namespaces of their own, and exit with the benchmark.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -35,6 +36,8 @@ enum Part {
     Idle,
     /// Requests per second and their latency, beside the relay
     Throughput,
+    /// The same on two hosts with a slow link between them. Needs root
+    TwoHosts,
     /// Requests per second when the queue is full
     Overload,
     /// The rate under `ensemble up`, with and without traces
@@ -83,6 +86,7 @@ fn main() -> ExitCode {
         let measure = async |part| match part {
             Part::Idle => idle::measure(schedule).await,
             Part::Throughput => throughput::measure(schedule).await,
+            Part::TwoHosts => two_hosts::measure(schedule.rounds).await,
             Part::Overload => overload::measure(schedule).await,
             Part::Up => {
                 let load = async |up: &Up, time| {

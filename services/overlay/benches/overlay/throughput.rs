@@ -3,6 +3,7 @@
 
 use testing::bench::figures::{Figure, Section};
 use testing::bench::usage::largest_memory;
+use testing::cluster::Cluster;
 
 use super::Schedule;
 use super::clients::Clients;
@@ -18,16 +19,8 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     let mut ours_mib = Vec::new();
     let mut baseline_mib = Vec::new();
     for in_flight in IN_FLIGHT {
-        let mut sides = [
-            Clients::start("ours", &overlay, in_flight, schedule).await?,
-            Clients::start("the relay", &baseline, in_flight, schedule).await?,
-        ];
-        for _ in 0..schedule.rounds {
-            for side in &mut sides {
-                side.round(schedule).await?;
-            }
-        }
-        sections.push(section(in_flight, &sides));
+        let title = "through A to all six and back";
+        sections.push(compare(title, [&overlay, &baseline], in_flight, schedule).await?);
         ours_mib.push(largest_memory(&overlay)?.resident);
         baseline_mib.push(largest_memory(&baseline)?.resident);
     }
@@ -37,15 +30,29 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     Ok(sections)
 }
 
-fn section(in_flight: usize, sides: &[Clients; 2]) -> Section {
-    let title = format!("through A to all six and back, {in_flight} in flight, 64 bytes");
+pub(super) async fn compare(
+    title: &str,
+    [overlay, baseline]: [&Cluster<char>; 2],
+    in_flight: usize,
+    schedule: Schedule,
+) -> anyhow::Result<Section> {
+    let mut sides = [
+        Clients::start("ours", overlay, in_flight, schedule).await?,
+        Clients::start("the relay", baseline, in_flight, schedule).await?,
+    ];
+    for _ in 0..schedule.rounds {
+        for side in &mut sides {
+            side.round(schedule).await?;
+        }
+    }
+    let title = format!("{title}, {in_flight} in flight, 64 bytes");
     let mut section = Section::new(title, "a bare tonic relay of unary calls");
-    let [overlay, baseline] = sides;
+    let [overlay, baseline] = &sides;
     section.add(overlay.rounds.compare_with(&baseline.rounds, "requests"));
     add_latencies(&mut section, overlay, baseline);
     section.add(overlay.rounds.compare_cost(&baseline.rounds, "CPU time of all six per request"));
     sides.iter().for_each(|side| section.note(side.note()));
-    section
+    Ok(section)
 }
 
 pub(super) fn add_latencies(section: &mut Section, overlay: &Clients, baseline: &Clients) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb::StatusResponse;
+use testing::bench::etcd;
 use testing::bench::process::{POLL_INTERVAL, ensure_running, guarded_command, poll};
 use testing::cluster::Cluster;
 use tokio::task::JoinSet;
@@ -182,26 +183,16 @@ fn launch(
     etcd: &Path,
     delays_ms: &[u64],
 ) -> Command {
-    let members = 1..=delays_ms.len();
     // A member that joins later has no delay.
     let delay_ms = delays_ms.get(id - 1).copied().unwrap_or(0);
     if kind == Kind::Ours {
         let mut node = with_sync_delay(env!("CARGO_BIN_EXE_raft-node").as_ref(), delay_ms);
         node.env("RAFT_ID", id.to_string()).env("RAFT_DIRECTORY", directory(nodes, id));
-        node.env("RAFT_MEMBERS", nodes.member_list("", members));
+        node.env("RAFT_MEMBERS", nodes.member_list("", 1..=delays_ms.len()));
         return node;
     }
-    let client_url = format!("http://{}", nodes.address(id));
-    let peer_url = |id| format!("http://{}", nodes.named_address(id, "peers"));
-    let members: Vec<_> = members.map(|id| format!("n{id}={}", peer_url(id))).collect();
     let mut node = with_sync_delay(etcd, delay_ms);
-    node.arg("--data-dir").arg(directory(nodes, id));
-    node.args(["--name", &format!("n{id}")]);
-    node.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
-    node.args(["--listen-peer-urls", &peer_url(id)]);
-    node.args(["--initial-advertise-peer-urls", &peer_url(id)]);
-    node.args(["--initial-cluster", &members.join(","), "--initial-cluster-state", "new"]);
-    node.args(["--quota-backend-bytes", &(8_u64 << 30).to_string()]);
+    etcd::configure(&mut node, nodes, id, delays_ms.len());
     if kind == Kind::TunedEtcd {
         node.args(["--heartbeat-interval", "30", "--election-timeout", "150"]);
     }

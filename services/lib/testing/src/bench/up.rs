@@ -16,6 +16,14 @@ use super::process::{POLL_INTERVAL, guarded_command, output, poll};
 use super::rounds::Rounds;
 use crate::process::Process;
 
+/// Returns the path of the `ensemble` that was built with this benchmark.
+pub fn program() -> anyhow::Result<PathBuf> {
+    let benchmark = std::env::current_exe()?;
+    let program = benchmark.ancestors().nth(2).context("no target directory")?.join("ensemble");
+    ensure!(program.exists(), "{} has not been built; run scripts/bench", program.display());
+    Ok(program)
+}
+
 /// A system running in its own cluster. Dropping it stops the system and deletes its data.
 #[derive(Debug)]
 pub struct Up {
@@ -31,14 +39,11 @@ pub struct Up {
 impl Up {
     /// Runs `ensemble up` with these arguments and variables, and waits until it is healthy.
     pub async fn start(arguments: &[&str], variables: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let benchmark = std::env::current_exe()?;
-        let program = benchmark.ancestors().nth(2).context("no target directory")?.join("ensemble");
-        ensure!(program.exists(), "{} has not been built; run scripts/bench", program.display());
         // Unlike /tmp, this directory is always on a disk.
         let directory = tempfile::tempdir_in("/var/tmp")?;
         let mut up = Self {
             token: chassis::secret(),
-            program,
+            program: program()?,
             variables: BTreeMap::new(),
             supervisor: None,
             directory,
