@@ -2,17 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::json;
+
 use crate::cluster::Topology;
 use crate::page::{Page, keys};
 
 const NODES: &str = "[...document.querySelectorAll('#drawing .glyph:not([data-node$=registry])')]";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.open_console(page, &[]);
+    cluster.start_console(&[]);
+    page.open(&cluster.console.address);
     page.visit("chord");
-    page.expect_count("#drawing .glyph[data-health=serving]:not([data-node$=registry])", 6);
-    page.expect_count("#chord-table tr", 6);
-    page.expect_count("#drawing .arcs path", 6);
+    page.wait_until(
+        "six nodes on one ring",
+        &format!(
+            "return {NODES}.filter((each) => each.dataset.health === 'serving').length === 6
+               && document.querySelectorAll('#chord-table tr').length === 6
+               && document.querySelectorAll('#drawing .arcs path').length === 6;"
+        ),
+        &[],
+    );
     page.expect_text("#drawing", "2⁶⁴ ids");
     check_ids(cluster, page);
     run_commands(cluster, page);
@@ -99,5 +108,9 @@ fn check_fingers(page: &Page) {
         &[],
     );
     page.press(keys::ESCAPE);
-    page.expect_count("#drawing .fingers path", 0);
+    page.wait_until(
+        "no fingers",
+        "return document.querySelectorAll('#drawing .fingers path').length === 0;",
+        &[json!(null)],
+    );
 }

@@ -26,10 +26,15 @@ const HAVE_MOVED: &str = "
       places.size > 1 && dot.classList.contains(`flight-${kind}`)));";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.open_console(page, &[]);
+    cluster.start_console(&[]);
+    page.open(&cluster.console.address);
     page.visit("overlay");
-    page.expect_count("#drawing .glyph[data-health=serving]", 6);
-    page.expect_count("#drawing .edge", 6);
+    page.wait_until(
+        "six processes and six edges",
+        "return document.querySelectorAll('#drawing .glyph[data-health=serving]').length === 6
+           && document.querySelectorAll('#drawing .edge').length === 6;",
+        &[],
+    );
     forward(cluster, page);
     forward_with_faults(cluster, page);
     traces(page);

@@ -12,10 +12,15 @@ use crate::untrusted;
 const LEADER: &str = "document.querySelector('#drawing .glyph[data-leads]')?.dataset.node";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.open_console(page, &[]);
+    cluster.start_console(&[]);
+    page.open(&cluster.console.address);
     page.visit("raft");
-    page.expect_count("#drawing .glyph[data-health=serving]", 5);
-    page.expect_count("#drawing .glyph[data-leads]", 1);
+    page.wait_until(
+        "five serving nodes and one leader",
+        "return document.querySelectorAll('#drawing .glyph[data-health=serving]').length === 5
+           && document.querySelectorAll('#drawing .glyph[data-leads]').length === 1;",
+        &[],
+    );
     run_commands(cluster, page);
     let new_leader = pause_leader(page);
     replay(page, &new_leader);
@@ -55,8 +60,9 @@ fn run_commands(cluster: &Topology, page: &Page) {
     page.command(&format!("raft get {text}"), untrusted::TEXT);
     page.expect_text("#raft-feed", &format!("get {}", untrusted::TEXT));
     untrusted::assert_not_executed(page);
-    let committed = page.count("#raft-log .committed");
-    assert!(5 <= committed, "{committed}");
+    let committed =
+        page.run("return document.querySelectorAll('#raft-log .committed').length;", &[]);
+    assert!(committed.as_u64().is_some_and(|cells| 5 <= cells), "{committed}");
 }
 
 /// Pauses the leader, and returns the next one.
@@ -80,8 +86,17 @@ fn pause_leader(page: &Page) -> String {
     );
     page.expect_text("#raft-feed", "became leader in term");
     page.expect_gone("#fault-list li");
-    page.expect(&format!("{glyph}:not([data-faulty])"));
-    page.expect(&format!("{glyph}[data-role=follower][data-health=serving]"));
+    page.wait_until(
+        "its fault mark disappears",
+        "return !document.querySelector(arguments[0]).hasAttribute('data-faulty');",
+        &[json!(glyph)],
+    );
+    page.wait_until(
+        "it becomes a follower",
+        "return document.querySelector(arguments[0]).dataset.role === 'follower'
+           && document.querySelector(arguments[0]).dataset.health === 'serving';",
+        &[json!(glyph)],
+    );
     page.click("#panel-close");
     // A long timeline leaves out labels that would overlap.
     page.choose("#strip-length", "30000");
