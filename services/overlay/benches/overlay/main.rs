@@ -20,7 +20,8 @@ const _: () = assert!(PAYLOAD.len() == 64);
 
 /// Measure the overlay and a baseline in the same run, and compare the results
 ///
-/// All processes listen on loopback or in network namespaces of their own, and exit with the benchmark.
+/// All processes listen on loopback or in their own network namespaces, and exit with the
+/// benchmark.
 #[derive(Debug, Parser)]
 #[command(args_conflicts_with_subcommands = true)]
 struct Cli {
