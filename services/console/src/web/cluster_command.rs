@@ -56,6 +56,7 @@ pub(super) fn without_supervisor(command: &str, service: &str) -> String {
         _ if matches!(command, "up" | "list") => {
             "the overview lists the other systems, and shows how to start them".to_owned()
         }
+        _ if matches!(command, "ps" | "status") => format!("see {}", status()),
         Runtime::Compose { .. } if command == "scale" => {
             "the nodes are listed in the system's compose.yaml".to_owned()
         }

@@ -1,6 +1,7 @@
 """Tests the console in its container."""
 
 import http.client
+import re
 
 from support import console, topology
 from support.privileges import assert_unprivileged
@@ -38,6 +39,14 @@ def test_login_with_the_token_from_the_log_shows_all_processes(overlay):
     assert "rpc_server_call_duration" in text
     status, _ = console.Session(session.port).request("/events")
     assert status == http.client.UNAUTHORIZED
+
+
+def test_cluster_commands_suggest_compose_commands_that_work(overlay):
+    session = console.log_in()
+    for command in ["ps", "status", "logs", "start"]:
+        _, error = session.request("/run", {"system": command, "words": []})
+        [suggestion] = re.findall("`(docker .+?)`", error)
+        topology.run(*suggestion.replace("SERVICE", console.SERVICE).split())
 
 
 def test_container_is_unprivileged(overlay):

@@ -150,8 +150,8 @@ export function cell(view, index) {
 export const entryAt = (view, index) =>
   view.tail[view.tail.length - 1 - (view.last - index)] ?? null;
 
-/** The color of a term, from those that no message has. Term 0 has no leader and no entries. */
-export const termColor = (term) => (term < 1 ? "soft" : [7, 0, 5, 1, 2][Math.trunc(term) % 5]);
+/** The color of a term, which no message or warning shares. Term 0 has no leader or entries. */
+export const termColor = (term) => (term < 1 ? "soft" : [2, 0, 5, 1][Math.trunc(term) % 4]);
 
 /** Legend entries for the latest of `terms`, such as "term 1" and "2", with swatches of a class. */
 export const termLegend = (terms, words, kind) =>
