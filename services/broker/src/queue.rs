@@ -68,7 +68,6 @@ pub(crate) enum Effect {
 #[derive(Debug)]
 struct Request {
     return_address: ReturnAddress,
-    service: Bytes,
     body: Vec<Bytes>,
     /// The memory that the request needs.
     bytes: usize,
@@ -83,6 +82,10 @@ struct Request {
 }
 
 impl Request {
+    fn service(&self) -> &[u8] {
+        service_name(&self.body)
+    }
+
     /// Whether a worker has died or stalled while processing it, so that another one gets it.
     fn is_retried(&self) -> bool {
         self.worker_deaths > 0 || self.backups > 0
@@ -192,11 +195,11 @@ pub(crate) struct Queue {
 }
 
 /// Returns the service name of a request, which is its first word.
-pub(crate) fn service_name(body: &[Bytes]) -> Bytes {
-    let Some(line) = body.first() else { return Bytes::new() };
+pub(crate) fn service_name(body: &[Bytes]) -> &[u8] {
+    let Some(line) = body.first() else { return &[] };
     let word =
         line.iter().take(MAX_SERVICE_NAME_BYTES).take_while(|byte| !byte.is_ascii_whitespace());
-    line.slice(..word.count())
+    &line[..word.count()]
 }
 
 impl Queue {
@@ -213,17 +216,20 @@ impl Queue {
     ) -> RequestId {
         self.view.received += 1;
         let id = self.view.received;
-        let service = service_name(&body);
+        let service = Bytes::copy_from_slice(service_name(&body));
         let bytes =
             size(&body) + return_address.envelope.as_deref().map_or(0, size) + MESSAGE_OVERHEAD;
         let backlog = self.backlogs.entry(return_address.peer).or_default();
         backlog.requests.insert(id);
         backlog.bytes += bytes;
         self.bytes += bytes;
-        self.waiting.entry(service.clone()).or_default().requests.insert((return_address.peer, id));
+        let waiting = match self.waiting.get_mut(&service) {
+            Some(waiting) => waiting,
+            None => self.waiting.entry(service.clone()).or_default(),
+        };
+        waiting.requests.insert((return_address.peer, id));
         let request = Request {
             return_address,
-            service: service.clone(),
             body,
             bytes,
             arrived: now,
@@ -255,7 +261,7 @@ impl Queue {
 
     /// Adds a worker. `ready` is its first reply: its service name, and optionally its own name.
     pub(crate) fn join(&mut self, now: Duration, peer: PeerId, ready: Bytes) {
-        let service = service_name(std::slice::from_ref(&ready));
+        let service = Bytes::copy_from_slice(service_name(std::slice::from_ref(&ready)));
         let name = match String::from_utf8_lossy(&ready).split_whitespace().nth(1) {
             Some(name) => format!("{name:.100}"),
             None => peer.to_string(),
@@ -325,8 +331,8 @@ impl Queue {
     /// Sends the reply to a request, unless it already has one.
     pub(crate) fn finish(&mut self, id: RequestId, reply: anyhow::Result<Vec<Bytes>>) {
         let Some(request) = self.requests.remove(&id) else { return };
-        let Request { return_address, service, bytes, .. } = *request;
-        if let Some(waiting) = self.waiting.get_mut(&service) {
+        let Request { return_address, body, bytes, .. } = *request;
+        if let Some(waiting) = self.waiting.get_mut(service_name(&body)) {
             waiting.requests.remove(&(return_address.peer, id));
         }
         self.bytes -= bytes;
@@ -366,7 +372,7 @@ impl Queue {
             let reason = anyhow!(
                 "no worker for {:?} replied within BROKER_REQUEST_TIMEOUT_MS={}; check that one \
                  is running",
-                String::from_utf8_lossy(&self.requests[&id].service),
+                String::from_utf8_lossy(self.requests[&id].service()),
                 request_timeout.as_millis(),
             );
             self.finish(id, Err(reason));
@@ -402,7 +408,8 @@ impl Queue {
             }
         };
         if !self.workers.values().any(will_process) {
-            let waiting = self.waiting.entry(request.service.clone()).or_default();
+            let waiting =
+                self.waiting.entry(Bytes::copy_from_slice(request.service())).or_default();
             self.view.retried +=
                 u64::from(waiting.requests.insert((request.return_address.peer, id)));
         }
@@ -486,7 +493,8 @@ impl Queue {
 
     /// Returns the pending requests of this service.
     pub(crate) fn pending(&self, service: &[u8]) -> impl Iterator<Item = (RequestId, &[Bytes])> {
-        let requests = self.requests.iter().filter(move |(_, request)| request.service == service);
+        let requests =
+            self.requests.iter().filter(move |(_, request)| request.service() == service);
         requests.map(|(&id, request)| (id, &request.body[..]))
     }
 

@@ -384,8 +384,8 @@ impl Router {
         let rate = &self.connections[&(port, client)].rate;
         let body = body.as_deref().unwrap_or_default();
         let served = self.measurements.start(envelope, body, rate);
-        if served.span().is_sampled() && !self.queue.has_healthy_worker(&service_name(body)) {
-            for name in self.known_workers.names(&service_name(body)).take(SKIPPED_LIMIT) {
+        if served.span().is_sampled() && !self.queue.has_healthy_worker(service_name(body)) {
+            for name in self.known_workers.names(service_name(body)).take(SKIPPED_LIMIT) {
                 let reason = format!("skipped {name}, which is disconnected or stalled");
                 traces::start_attempt(served.span(), body, name).fail("UNAVAILABLE", &reason);
             }
@@ -407,7 +407,7 @@ impl Router {
                 return self.queue.reject(return_address, &reason);
             }
         };
-        let has_healthy_worker = self.queue.has_healthy_worker(&service_name(&body));
+        let has_healthy_worker = self.queue.has_healthy_worker(service_name(&body));
         let request = if has_healthy_worker { None } else { CompatRequest::from_request(&body) };
         let id = self.queue.request(now, return_address, body);
         self.measurements.keep(id, served);
@@ -432,7 +432,7 @@ impl Router {
                     body.get(1).is_some_and(|frame| frame == ACCEPTS_CONTEXT);
                 let heartbeat_ms = body.get(2).and_then(|ms| str::from_utf8(ms).ok()?.parse().ok());
                 connection.heartbeat_interval = heartbeat_ms.map(Duration::from_millis);
-                self.known_workers.add(now, &connection.name, worker, &service_name(&body));
+                self.known_workers.add(now, &connection.name, worker, service_name(&body));
                 self.queue.join(now, worker, body.into_iter().next().unwrap_or_default());
             }
             (Some(READY_REQUEST), Err(reason)) => {
@@ -466,7 +466,7 @@ impl Router {
         let error_status = if body.is_ok() { "UNAVAILABLE" } else { "RESOURCE_EXHAUSTED" };
         let forwarded = body.and_then(|body| {
             let request = CompatRequest::from_request(&body);
-            let service = service_name(&body);
+            let service = service_name(&body).to_vec();
             let body = request.as_ref().map_or(body, CompatRequest::frames);
             let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
             if has_legacy_worker {
@@ -576,7 +576,8 @@ impl Router {
             self.queue.events.clear();
         }
         self.queue.events.drain(..).for_each(|event| self.events.publish(&event));
-        for effect in std::mem::take(&mut self.queue.effects) {
+        let mut effects = std::mem::take(&mut self.queue.effects);
+        for effect in effects.drain(..) {
             match effect {
                 Effect::Assign(worker, id, body) => self.assign(worker, id, &body),
                 Effect::Reply(id, return_address, body) => {
@@ -593,6 +594,8 @@ impl Router {
                 }
             }
         }
+        // Keeps the vector's memory for the next message.
+        self.queue.effects = effects;
     }
 
     /// Sends a request to a worker. Each attempt of a traced request has its own span.

@@ -4,7 +4,7 @@
 //! delimiter. Our client adds that frame only on the service port, and the broker adds it only for
 //! a worker that has asked for it. Tracing doesn't change what any other peer receives.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use chassis::telemetry::{RequestRate, Requests, SentRequest, ServedRequest, Span, names};
@@ -27,7 +27,7 @@ const TRACEPARENT_BYTES: usize = 55;
 /// Returns the name of a request in spans and metrics. Other services share one name, because
 /// clients can invent any number of them.
 pub(crate) fn method(body: &[Bytes]) -> &'static str {
-    match &*service_name(body) {
+    match service_name(body) {
         b"isprime" => "isprime",
         b"gcd" => "gcd",
         _ => "_OTHER",
@@ -74,13 +74,12 @@ pub(crate) fn record_publication(parent: &Span) {
 #[derive(Debug)]
 pub(crate) struct Measurements {
     requests: Requests,
-    /// Boxed, because removing the oldest entry shifts all the others in its tree node.
-    queued: BTreeMap<RequestId, Box<ServedRequest>>,
+    queued: HashMap<RequestId, ServedRequest>,
 }
 
 impl Measurements {
     pub(crate) fn new(requests: Requests) -> Self {
-        Self { requests, queued: BTreeMap::new() }
+        Self { requests, queued: HashMap::new() }
     }
 
     /// Starts to measure a request that has arrived on a `connection`.
@@ -95,7 +94,7 @@ impl Measurements {
 
     /// Keeps a measurement until the queue has a reply to its request.
     pub(crate) fn keep(&mut self, id: RequestId, request: ServedRequest) {
-        self.queued.insert(id, Box::new(request));
+        self.queued.insert(id, request);
     }
 
     /// Returns the span of a queued request, if it is sampled.

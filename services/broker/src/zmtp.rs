@@ -188,7 +188,8 @@ impl Decoder {
         if self.limit < self.size {
             self.exceeded = Some(Limit::Size);
         }
-        let body = (is_command || self.exceeded.is_none()).then(Vec::new);
+        let is_kept = is_command || self.exceeded.is_none();
+        let body = is_kept.then(|| Vec::with_capacity(length.min(input.len())));
         Ok(Some(PartialFrame { flags, missing: length, body }))
     }
 

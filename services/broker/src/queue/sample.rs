@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use serde::Serialize;
 
 use super::{PeerId, Queue, RequestId};
@@ -54,7 +53,7 @@ pub(super) struct Completion {
 
 impl Queue {
     pub(crate) fn sample(&self) -> Sample {
-        let text = |service: &Bytes| String::from_utf8_lossy(service).into_owned();
+        let text = |service: &[u8]| String::from_utf8_lossy(service).into_owned();
         let queues =
             self.waiting.iter().map(|(service, queue)| (text(service), queue.requests.len()));
         let workers = self.workers.iter().map(|(&peer, worker)| WorkerView {
@@ -67,11 +66,11 @@ impl Queue {
         });
         let pending = self.requests.iter().map(|(&id, request)| {
             let client = request.return_address.peer;
-            let queue = self.waiting.get(&request.service);
+            let queue = self.waiting.get(request.service());
             PendingView {
                 id,
                 client,
-                service: text(&request.service),
+                service: text(request.service()),
                 is_waiting: queue.is_some_and(|queue| queue.requests.contains(&(client, id))),
                 is_retried: request.is_retried(),
             }
