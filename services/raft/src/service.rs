@@ -8,6 +8,7 @@
 //! | `peers.rs` | the links to the other members, and when a blank node may vote |
 //! | `founders.rs` | how nodes with the data of another store are kept out |
 //! | `catch_up.rs` | when a restarted node may serve its own copy again |
+//! | `read_burst.rs` | why some responses to reads are sent early |
 //! | `slow_disk.rs` | how a stalled disk is detected |
 //! | `traces.rs` | how a command is traced from the leader to the other members |
 //! | `rights.rs` | what each certificate allows |
@@ -26,6 +27,7 @@ pub(crate) mod metrics;
 mod peer;
 mod peers;
 mod raft;
+mod read_burst;
 pub(crate) mod rights;
 mod slow_disk;
 mod store;
@@ -66,6 +68,7 @@ use self::metrics::Metrics;
 use self::peer::UnaryCallers;
 pub(crate) use self::peers::Bootstrap;
 use self::peers::Membership;
+use self::read_burst::ReadBurst;
 use self::store::Routing;
 use crate::config::Members;
 use crate::storage::{Owner, Storage};
@@ -126,6 +129,7 @@ struct Shared {
     campaigns: Arc<()>,
     scans: Arc<Semaphore>,
     response_budget: ResponseBudget,
+    read_burst: ReadBurst,
     /// The response is `None` for a request that is not for the store.
     pending_requests: PendingRequests<Raft, Result<Option<StoreResponse>, Error>>,
     leadership: watch::Sender<Leadership>,
@@ -168,6 +172,7 @@ impl Service {
             campaigns: Arc::default(),
             scans: Arc::new(Semaphore::new(SCANS_LIMIT)),
             response_budget: ResponseBudget::new(node.quota_bytes),
+            read_burst: ReadBurst::default(),
             metrics: Metrics::new(chassis, node.quota_bytes),
             telemetry: chassis.telemetry.clone(),
             node,
@@ -391,6 +396,7 @@ impl EffectHandler<Raft> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
             Notification::Response(request_id, response, _) => {
+                self.0.read_burst.begin();
                 self.0.pending_requests.complete(request_id, Ok(Some(response)));
             }
             Notification::Failed(request_id, error) => {

@@ -173,6 +173,7 @@ impl Service {
             self.check_caught_up().await?;
         }
         let response = self.submit(routing.unwrap_or(Routing::WITHOUT_WAIT), request).await;
+        self.0.read_burst.wait_for_turn().await;
         response?.ok_or_else(unexpected_response)
     }
 
