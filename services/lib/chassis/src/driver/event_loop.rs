@@ -138,9 +138,11 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
         // Postponing one timer is cheap. Registering a new one often costs a system call.
         let mut wakeup = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            let now = Instant::now();
+            self.peer_work.expire(now);
             let next = self.next_wakeup();
             if let Some(at) = next {
-                wakeup.as_mut().reset(Instant::now() + at.saturating_sub(self.clock.elapsed()));
+                wakeup.as_mut().reset(now + at.saturating_sub(self.clock.elapsed()));
             }
             let has_room = self.writes.backlog() < BACKLOG_LIMIT;
             let mut is_synced = false;

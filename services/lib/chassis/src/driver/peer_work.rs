@@ -46,12 +46,9 @@ impl PeerWork {
         match hop.kind {
             HopKind::Message(name) => self.message = Some(requests.start(name)),
             HopKind::Request(name, id) => {
-                let now = if self.open.len() < OPEN_LIMIT {
-                    self.open.entry((from, id)).or_insert_with(|| requests.start(name)).started()
-                } else {
-                    Instant::now()
-                };
-                self.expire(now);
+                if self.open.len() < OPEN_LIMIT {
+                    self.open.entry((from, id)).or_insert_with(|| requests.start(name));
+                }
             }
             HopKind::Cancel(id) => {
                 if let Some(request) = self.open.remove(&(from, id)) {
@@ -62,7 +59,8 @@ impl PeerWork {
         }
     }
 
-    fn expire(&mut self, now: Instant) {
+    /// Fails the requests that never got a response.
+    pub(super) fn expire(&mut self, now: Instant) {
         if now < self.next_expiry {
             return;
         }
