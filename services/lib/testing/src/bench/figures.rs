@@ -161,8 +161,8 @@ impl Display for Section {
 pub fn number(value: f64) -> String {
     match value.abs() {
         100.0.. => {
-            let digits = format!("{value:.0}");
-            let mut text = String::new();
+            let digits = format!("{:.0}", value.abs());
+            let mut text = String::from(if value < 0.0 { "-" } else { "" });
             for (index, digit) in digits.chars().enumerate() {
                 if index > 0 && (digits.len() - index).is_multiple_of(3) {
                     text.push(',');
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn numbers_have_three_significant_digits_and_separated_thousands() {
-        let written = [0.0, 0.126, 9.5, 99.94, 100.4, 1234.0, 1_234_567.8].map(number);
-        assert_eq!(written, ["0.00", "0.13", "9.50", "99.9", "100", "1,234", "1,234,568"]);
+        let written = [0.0, 0.126, 9.5, 99.94, -100.4, 1234.0, 1_234_567.8].map(number);
+        assert_eq!(written, ["0.00", "0.13", "9.50", "99.9", "-100", "1,234", "1,234,568"]);
     }
 }
