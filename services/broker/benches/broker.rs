@@ -117,7 +117,7 @@ async fn measure(libzmq: &PathBuf, part: Part, quick: bool) -> anyhow::Result<Ve
     let [ours, baseline] = sides.map(|side| side.rounds);
     let title = format!("libzmq clients: {clients}, in flight for each: {window}, workers: 2");
     let mut section = Section::new(title, "the proxy of libzmq");
-    section.add(ours.compare_with(&baseline, "replies"));
+    section.add(ours.compare_rate(&baseline, "replies"));
     section.add(ours.compare_cost(&baseline, "CPU time per reply"));
     Ok(vec![section])
 }

@@ -96,7 +96,7 @@ async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
     let [(_, ours), (_, baseline)] = sides;
     let title = format!("{CLIENTS} clients in lock-step");
     let mut section = Section::new(title, "a bare tokio line server");
-    section.add(ours.compare_with(&baseline, "responses"));
+    section.add(ours.compare_rate(&baseline, "responses"));
     section.add(ours.compare_cost(&baseline, "CPU time per response"));
     section.note(ours.note("the server waits for the clients"));
     Ok(vec![section])

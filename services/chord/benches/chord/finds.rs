@@ -12,7 +12,6 @@ use super::cluster::{NODES, Ring, start_relay};
 
 /// The numbers of clients, with a section for each.
 pub(super) const CLIENTS: [usize; 3] = [1, 16, 64];
-const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 /// What limits the rate when no core is saturated.
 const LIMIT: &str = "limited by the network's round trips";
 
@@ -43,21 +42,12 @@ fn section(clients: usize, native: &Rounds, baseline: &Rounds) -> Section {
     let title =
         format!("find a value of 64 bytes through a random node of six, clients: {clients}");
     let mut section = Section::new(title, "a bare tonic relay with the same paths");
-    compare(&mut section, "finds", native, baseline);
+    section.add_all(native.compare(baseline, "finds"));
     let [nodes, relays] = [native, baseline].map(|rounds| mean_nodes(&rounds.sum()));
     section.note(format!("a path has {nodes:.2} of our nodes, and {relays:.2} relays"));
     section.note(format!("ours: {}", native.note(LIMIT)));
     section.note(format!("the relay: {}", baseline.note(LIMIT)));
     section
-}
-
-/// Adds the rate, latency and cost of both sides.
-pub(super) fn compare(section: &mut Section, what: &str, native: &Rounds, baseline: &Rounds) {
-    section.add(native.compare_with(baseline, what));
-    for (name, share) in PERCENTILES {
-        section.add(native.compare_latency(baseline, &format!("latency {name}"), share));
-    }
-    section.add(native.compare_cost(baseline, "CPU time of all nodes per request"));
 }
 
 /// The mean number of nodes on a path, including the first and the responsible one.

@@ -9,7 +9,7 @@ use testing::bench::rounds::Rounds;
 use super::Schedule;
 use super::clients::{Clients, Operation, keys};
 use super::cluster::{NODES, REPLICAS, Ring, start_etcd};
-use super::finds::{CLIENTS, compare};
+use super::finds::CLIENTS;
 
 const LIMIT: &str = "limited by the disk and the network's round trips";
 
@@ -31,7 +31,7 @@ pub(super) async fn measure(etcd: &Path, schedule: Schedule) -> anyhow::Result<V
         let title =
             format!("save 64 bytes through a random node, r = {REPLICAS}, clients: {count}");
         let mut section = Section::new(title, "etcd");
-        compare(&mut section, "saves", &rounds, &baseline);
+        section.add_all(rounds.compare(&baseline, "saves"));
         section.note(format!("ours: {}", rounds.note(LIMIT)));
         section.note(format!("etcd: {}", baseline.note(LIMIT)));
         sections.push(section);

@@ -6,7 +6,6 @@ use testing::bench::figures::{Figure, Section};
 use super::Schedule;
 use super::clients::Clients;
 use super::cluster::{overlay_node, start};
-use super::throughput::add_latencies;
 
 /// The number of clients with the best rate.
 const BEST: usize = 64;
@@ -23,8 +22,7 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     }
     let title = "overload: 600 in flight, which wait when they are rejected";
     let mut section = Section::new(title, "ours with 64 in flight");
-    section.add(overloaded.rounds.compare_with(&best.rounds, "complete responses"));
-    add_latencies(&mut section, &overloaded, &best);
+    section.add_all(overloaded.rounds.compare(&best.rounds, "complete responses"));
     let sum = overloaded.rounds.sum();
     section.add(Figure::new("rejected", "per second", sum.rejected as f64 / sum.seconds));
     section.note(overloaded.note());

@@ -48,16 +48,7 @@ pub(super) async fn compare(
     let title = format!("{title}, {in_flight} in flight, 64 bytes");
     let mut section = Section::new(title, "a bare tonic relay of unary calls");
     let [overlay, baseline] = &sides;
-    section.add(overlay.rounds.compare_with(&baseline.rounds, "requests"));
-    add_latencies(&mut section, overlay, baseline);
-    section.add(overlay.rounds.compare_cost(&baseline.rounds, "CPU time of all six per request"));
+    section.add_all(overlay.rounds.compare(&baseline.rounds, "requests"));
     sides.iter().for_each(|side| section.note(side.note()));
     Ok(section)
-}
-
-pub(super) fn add_latencies(section: &mut Section, overlay: &Clients, baseline: &Clients) {
-    for (name, share) in [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)] {
-        let label = format!("latency {name}");
-        section.add(overlay.rounds.compare_latency(&baseline.rounds, &label, share));
-    }
 }

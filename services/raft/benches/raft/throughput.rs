@@ -13,7 +13,6 @@ use super::{Cli, Schedule};
 /// Each operation, and its number of clients.
 const LOADS: [(Operation, usize); 4] =
     [(Operation::Put, 1), (Operation::Put, 64), (Operation::Put, 256), (Operation::Get, 64)];
-const PERCENTILES: [(&str, f64); 2] = [("p50", 0.5), ("p99", 0.99)];
 /// The bottleneck to report when no core is saturated.
 pub(super) const OTHER_LIMIT: &str = "limited by the disk and the network's round trips";
 
@@ -103,21 +102,11 @@ fn section(title: String, sides: &[Side]) -> Section {
             Target::InTurn => "to all in turn",
             Target::Leader => "to the leader",
         };
-        let pair = [rounds(Kind::Ours, *target), rounds(Kind::Etcd, *target)];
-        compare(&mut section, name, pair);
+        section.add_all(rounds(Kind::Ours, *target).compare(rounds(Kind::Etcd, *target), name));
     }
     for Side { kind, target, rounds, .. } in sides {
         let note = rounds.note(OTHER_LIMIT);
         section.note(format!("{} to {target:?}: {note}", kind.name()));
     }
     section
-}
-
-/// Adds the rate, latency and cost of our rounds next to etcd's.
-pub(super) fn compare(section: &mut Section, name: &str, pair: [&Rounds; 2]) {
-    section.add(pair[0].compare_with(pair[1], &format!("{name}: rate")));
-    for (percentile, share) in PERCENTILES {
-        section.add(pair[0].compare_latency(pair[1], &format!("{name}: {percentile}"), share));
-    }
-    section.add(pair[0].compare_cost(pair[1], &format!("{name}: CPU time per request")));
 }

@@ -80,7 +80,7 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
                 rounds.run(load.run(schedule.round.max(MIN_ROUND))).await?;
             }
         }
-        throughput::compare(&mut section, name, [&sides[0].1, &sides[1].1]);
+        section.add_all(sides[0].1.compare(&sides[1].1, name));
         for (_, rounds, cluster) in &sides {
             let note = rounds.note(throughput::OTHER_LIMIT);
             section.note(format!("{}, {name}: {note}", cluster.kind.name()));

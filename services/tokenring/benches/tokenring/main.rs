@@ -117,7 +117,7 @@ async fn locks(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
             }
         }
         let [(.., ours), (.., baseline)] = &sides;
-        section.add(ours.compare_with(baseline, &format!("clients: {clients}")));
+        section.add(ours.compare_rate(baseline, &format!("clients: {clients}")));
         for (kind, _, rounds) in &sides {
             let note = rounds.note("limited by round trips and the disk");
             section.note(format!("{}, clients: {clients}: {note}", kind.name()));

@@ -118,6 +118,11 @@ impl Section {
         self.figures.push(figure);
     }
 
+    /// Adds several figures.
+    pub fn add_all(&mut self, figures: Vec<Figure>) {
+        self.figures.extend(figures);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.figures.is_empty()
     }

@@ -12,6 +12,7 @@ use crate::process::Process;
 
 /// A core counts as saturated at this utilization or above, because the kernel uses the rest.
 const SATURATED: f64 = 0.9;
+const PERCENTILES: [(&str, f64); 3] = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999)];
 
 /// Repeats a whole measurement, alternating between two sides, and returns each side's results.
 pub async fn alternate<S: Copy, T>(
@@ -88,8 +89,19 @@ impl Rounds {
         Spread::of(self.rates()).median
     }
 
-    /// Compares the response rate with a baseline whose rounds alternated with these.
-    pub fn compare_with(&self, baseline: &Self, what: &str) -> Figure {
+    /// Compares the rate, the latencies and the CPU time with a baseline whose rounds alternated
+    /// with these. The figures' names begin with `what`, as in "finds: p99".
+    pub fn compare(&self, baseline: &Self, what: &str) -> Vec<Figure> {
+        let mut figures = vec![self.compare_rate(baseline, &format!("{what}: rate"))];
+        for (name, share) in PERCENTILES {
+            figures.push(self.compare_latency(baseline, &format!("{what}: {name}"), share));
+        }
+        figures.push(self.compare_cost(baseline, &format!("{what}: CPU time per request")));
+        figures
+    }
+
+    /// Compares the response rate with the baseline's.
+    pub fn compare_rate(&self, baseline: &Self, what: &str) -> Figure {
         Figure::of_rounds(what, "per second", &self.rates(), &baseline.rates())
     }
 

@@ -94,7 +94,8 @@ pub async fn measure(
     quick: bool,
     load: impl AsyncFn(&Up, Duration) -> anyhow::Result<Tally>,
 ) -> anyhow::Result<Vec<Section>> {
-    let (count, round) = if quick { (2, 300) } else { (7, 1000) };
+    // Single rounds differ by up to a third, and the cost that we look for is below a tenth.
+    let (count, round) = if quick { (2, 300) } else { (15, 1000) };
     let round = Duration::from_millis(round);
     let traced = Up::start(&[system], &[]).await?;
     let untraced = Up::start(&[system], &[("OTEL_TRACES_EXPORTER", "none")]).await?;
@@ -109,7 +110,7 @@ pub async fn measure(
     }
     let [(_, traced), (_, untraced)] = &sides;
     let mut section = Section::new("as `ensemble up` starts it", "the same without traces");
-    section.add(traced.compare_with(untraced, what));
+    section.add(traced.compare_rate(untraced, what));
     if !traced.sum().latencies.is_empty() {
         section.add(traced.compare_latency(untraced, "p99", 0.99));
     }
