@@ -20,6 +20,8 @@ pub(super) const NODES: usize = 6;
 const BITS: &str = "8";
 /// r: the number of copies of an acknowledged write.
 pub(super) const REPLICAS: usize = 3;
+/// 2r − 1: the number of nodes that store a key.
+const GROUP: usize = 2 * REPLICAS - 1;
 /// Where the nodes keep their data. The system's temporary directory may be in memory.
 const DATA: &str = env!("CARGO_TARGET_TMPDIR");
 
@@ -58,14 +60,14 @@ impl Ring {
     }
 }
 
-/// Starts r members of etcd, and waits until each accepts a put.
+/// Starts as many members of etcd as a group has, and waits until each accepts a put.
 pub(super) async fn start_etcd(program: PathBuf) -> anyhow::Result<Cluster<usize>> {
     let mut nodes = Cluster::new_in(DATA, move |nodes, id| {
         let mut node = guarded_command(&program);
-        etcd::configure(&mut node, nodes, id, REPLICAS);
+        etcd::configure(&mut node, nodes, id, GROUP);
         node
     });
-    nodes.run_all(1..=REPLICAS);
+    nodes.run_all(1..=GROUP);
     for address in nodes.running_addresses() {
         let put = async || {
             let mut client =

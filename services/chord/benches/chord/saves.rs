@@ -1,5 +1,5 @@
 //! Measures the rate, latency and cost of saving new keys. Rounds alternate between Chord and an
-//! etcd cluster that keeps as many copies. Both sync a write to disk before they acknowledge it.
+//! etcd cluster that keeps as many copies. Both acknowledge a write once r copies are synced.
 
 use std::path::Path;
 
