@@ -253,7 +253,7 @@ async fn run_host(options: &maelstrom::Options, output: &Path) -> Result<()> {
     ensure!(run.verdict() == Verdict::Passed, "{:?} {:?}", Vec::from_iter(results), run.problems);
     let messages = run.figures.iter().find(|figure| figure.name.starts_with("Messages between"));
     let usage = Usage {
-        cpu_seconds: usage::cpu_time_in_ticks(process::id())?.as_secs_f64(),
+        cpu_seconds: usage::cpu_time(process::id())?.as_secs_f64(),
         peak_mib: usage::peak_memory(process::id())?,
         messages: messages.context("the host did not count the messages")?.value,
     };

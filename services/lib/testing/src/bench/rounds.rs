@@ -66,7 +66,7 @@ impl Rounds {
 
     fn cpu_times(&self) -> anyhow::Result<Vec<Duration>> {
         let pids = self.servers.iter().map(|(_, pid)| *pid).chain([std::process::id()]);
-        pids.map(usage::cpu_time_in_ticks).chain([usage::machine_time()]).collect()
+        pids.map(usage::cpu_time).chain([usage::machine_time()]).collect()
     }
 
     /// The number of rounds.

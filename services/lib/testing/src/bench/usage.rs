@@ -1,4 +1,4 @@
-//! Reads a process's memory and CPU time from Linux's `/proc`.
+//! Reads a process's memory and CPU time on Linux.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -54,16 +54,18 @@ fn mebibytes(text: &str, field: &str) -> Option<f64> {
     Some(kibibytes / 1024.0)
 }
 
-/// Returns a process's CPU time, to the nanosecond if the kernel tracks that, or else in ticks.
+/// Returns a process's CPU time, including that of threads that have exited.
+#[cfg(target_os = "linux")]
 pub fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    scheduled_time(pid).map_or_else(|| cpu_time_in_ticks(pid), Ok)
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid.try_into()?));
+    let time = clock.and_then(nix::time::clock_gettime);
+    Ok(time.with_context(|| format!("reading the CPU time of process {pid}"))?.into())
 }
 
-/// Returns a process's CPU time in whole ticks, including threads that have exited.
-pub fn cpu_time_in_ticks(pid: u32) -> anyhow::Result<Duration> {
-    let path = format!("/proc/{pid}/stat");
-    let text = fs::read_to_string(&path).context(path)?;
-    ticks(&text).map(|ticks| TICK * ticks).context("the stat file has no CPU times")
+/// Fails, because only Linux reports another process's CPU time in this way.
+#[cfg(not(target_os = "linux"))]
+pub fn cpu_time(_: u32) -> anyhow::Result<Duration> {
+    anyhow::bail!("the benchmarks need Linux")
 }
 
 /// Watches processes for a while, and returns their combined CPU usage in percent of one core.
@@ -78,18 +80,8 @@ pub async fn cpu_percent<'a>(
     let before = used()?;
     let started = Instant::now();
     tokio::time::sleep(duration).await;
-    let used = used()?.saturating_sub(before);
+    let used = used()? - before;
     Ok(used.as_secs_f64() / started.elapsed().as_secs_f64() * 100.0)
-}
-
-/// Sums the CPU time of the running threads, so it misses threads that have exited.
-fn scheduled_time(pid: u32) -> Option<Duration> {
-    let mut nanos = 0;
-    for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
-        let text = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
-        nanos += text.split_ascii_whitespace().next()?.parse::<u64>().ok()?;
-    }
-    Some(Duration::from_nanos(nanos))
 }
 
 /// Returns the CPU time of the whole machine, including steal time.
@@ -107,23 +99,17 @@ fn busy_ticks(stat: &str) -> Option<u32> {
     Some(busy.map(|(_, ticks)| ticks).sum())
 }
 
-fn ticks(stat: &str) -> Option<u32> {
-    // The program name can contain any character, but no later field contains a parenthesis.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user: u32 = fields.next()?.parse().ok()?;
-    let system: u32 = fields.next()?.parse().ok()?;
-    Some(user + system)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Tokio's blocking threads exit after ten idle seconds.
     #[test]
-    fn program_names_may_contain_parentheses() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194304 100 0 0 0 12 30 0 0 20 0 1 0 100 0 0";
-        assert_eq!(ticks(stat), Some(42));
+    fn cpu_time_includes_threads_that_have_exited() {
+        let used = || cpu_time(std::process::id()).unwrap();
+        let goal = used() + Duration::from_millis(100);
+        std::thread::spawn(move || while used() < goal {}).join().unwrap();
+        assert!(goal <= used());
     }
 
     #[test]
