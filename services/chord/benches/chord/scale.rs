@@ -49,7 +49,8 @@ pub(super) async fn measure(quick: bool) -> anyhow::Result<Vec<Section>> {
         scale.measure(size, &ring.nodes, load).await?;
         scale.count_messages(&addresses, (size as f64).log2() / 2.0 + 1.0, load).await?;
     }
-    let sizes = &[100, 1_000, 10_000, 100_000][..if quick { 2 } else { 4 }];
+    // The paper stops at 16,384 nodes. A ring of 100,000 would need more than 14 GiB of memory.
+    let sizes = &[100, 1_000, 10_000][..if quick { 2 } else { 3 }];
     Ok([scale.into_sections(), simulate(sizes).await?].concat())
 }
 
