@@ -12,6 +12,7 @@ use clap::{Parser, ValueEnum};
 use testing::bench::figures::{Figure, Section};
 use testing::bench::load::Tally;
 use testing::bench::process::FAILURES;
+use testing::bench::process::{POLL_INTERVAL, until_serving};
 use testing::bench::rounds::Rounds;
 use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
@@ -203,6 +204,9 @@ async fn fail_holder(cli: &Cli, schedule: Schedule, signal: Signal) -> anyhow::R
         ring[victim].signal(signal);
         times_ms.push((timeout(DEADLINE, waiting).await??? - killed).as_secs_f64() * 1e3);
         ring.run(victim);
+        // A node listens before its peers have reconnected. Until then, the next failure would be
+        // the second of two.
+        until_serving(&ring[victim], ring.address(victim), POLL_INTERVAL).await?;
         Kind::Ring(NODES).until_ready(&ring).await?;
     }
     Ok(Spread::of(times_ms))
