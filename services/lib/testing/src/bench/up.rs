@@ -94,7 +94,7 @@ pub async fn measure(
     quick: bool,
     load: impl AsyncFn(&Up, Duration) -> anyhow::Result<Tally>,
 ) -> anyhow::Result<Vec<Section>> {
-    // Single rounds differ by up to a third, and the cost that we look for is below a tenth.
+    // Single rounds often differ by a third, and the cost that we look for is below a tenth.
     let (count, round) = if quick { (2, 300) } else { (15, 1000) };
     let round = Duration::from_millis(round);
     let traced = Up::start(&[system], &[]).await?;
