@@ -98,7 +98,8 @@ pub struct Simulator<P: Protocol> {
     serial: u64,
     /// Future events by time and serial number. Boxed, because each change moves its neighbors.
     events: BTreeMap<(Duration, u64), Box<Event<P>>>,
-    members: LiteMap<NodeId, Member<P>>,
+    /// Boxed for the same reason.
+    members: LiteMap<NodeId, Box<Member<P>>>,
     create: Box<Factory<P>>,
     step_function: Box<StepFunction<P>>,
     profile: FaultProfile,

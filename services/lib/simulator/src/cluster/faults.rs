@@ -31,7 +31,7 @@ impl<P: Protocol> Simulator<P> {
 
     /// Starts a node that is down, or adds a new one.
     pub fn start(&mut self, node: NodeId) {
-        let member = self.members.entry(node).or_insert_with(Member::new);
+        let member = self.members.entry(node).or_insert_with(|| Box::new(Member::new()));
         if member.incarnation.is_none() {
             let epoch = member.epoch;
             self.schedule(self.now, Event::Start(node, epoch));
