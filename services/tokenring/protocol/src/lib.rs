@@ -91,7 +91,7 @@ pub enum Timer {
     Lock,
     /// No announcement of the token arrived in time.
     TokenLost,
-    /// The lease has ended, or no majority has confirmed a token for a while after that.
+    /// The node has no lease. It asks for one, and rejects clients if it has had none for a while.
     NoMajority,
     /// A node with an empty disk asks the others for their rounds.
     Probe,

@@ -87,7 +87,7 @@ pub struct RobustLock {
     promise: Promise,
     lease: Lease,
     readiness: Readiness,
-    /// Until when the node stays ready without a new lease.
+    /// Until when clients may wait here without a new lease.
     ready_until: Duration,
     election: Option<Election>,
     /// The number of elections that this node has started since it last heard of a token.
@@ -190,7 +190,8 @@ impl RobustLock {
         // Promises are not persisted, so the node assumes that it gave one just before it stopped.
         self.promise = Promise { round: None, until: self.now + token_timeout };
         self.arm_token_timeout(token_timeout, out);
-        out.arm(Timer::NoMajority, token_timeout + 6 * heartbeat);
+        self.ready_until = self.now + token_timeout + 6 * heartbeat;
+        out.arm(Timer::NoMajority, self.ready_until - self.now);
         self.start_recovery(out);
         self.request_change(out);
     }

@@ -235,6 +235,23 @@ fn majority_stays_ready_while_it_replaces_the_token() {
     }
 }
 
+/// A request for the lease of a new round can overtake its first announcement, and gets no promise
+/// then. If the holder crashes at once, no second announcement makes the node ask again. A few of
+/// these elections also end in a split vote.
+#[test]
+fn majority_stays_ready_when_each_new_holder_crashes_at_once() {
+    let mut ring = Ring::new();
+    ring.0.set_fault_profile(FaultProfile { latency: ms(0)..=ms(10), ..FaultProfile::reliable() });
+    ring.lock(1).expect("the lock is free");
+    for failover in 0..1_000 {
+        let [holder, next] = [failover % 5 + 1, (failover + 1) % 5 + 1];
+        ring.run(ms(50));
+        ring.0.crash(NodeId(holder));
+        ring.lock(next).unwrap_or_else(|error| panic!("failover {failover}: {error:?}"));
+        ring.0.start(NodeId(holder));
+    }
+}
+
 #[test]
 fn client_keeps_its_lock_while_a_majority_leaves_and_the_rest_tolerates_a_crash() {
     let mut ring = Ring::grown();

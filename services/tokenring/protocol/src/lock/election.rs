@@ -116,6 +116,9 @@ impl RobustLock {
             && request.round.is_none_or(|round| self.round < Some(round));
         if let Some(round) = request.round.filter(|_| is_granted) {
             self.enter_round(round, out);
+            // The candidate has reached a majority, so clients can wait out a split vote.
+            let retry_at = self.now + 2 * self.election_timeout();
+            self.ready_until = self.ready_until.max(retry_at + 3 * self.config.heartbeat);
         }
         Vote { request, round: self.round.unwrap_or(0), is_granted }
     }

@@ -132,8 +132,14 @@ impl RobustLock {
         }
     }
 
+    /// A request may be lost, or overtake the first announcement of its round. If the holder then
+    /// crashes, no announcement prompts another request, so a node without a lease sets a timer.
     fn request_lease(&mut self, out: &mut Outbox<TokenRing>) {
-        self.lease.next_request_at = self.now + self.config.heartbeat / 2;
+        let interval = self.config.heartbeat / 2;
+        self.lease.next_request_at = self.now + interval;
+        if self.lease_left().is_zero() {
+            out.arm(Timer::NoMajority, interval);
+        }
         let request = LeaseRequest { round: self.highest.round(), stamp: self.stamp() };
         self.send_to_others(&Message::LeaseRequest(request), out);
         self.count_own_promise(out);
@@ -178,19 +184,19 @@ impl RobustLock {
         }
     }
 
-    /// The lease has ended. The node stays ready for as long as an election takes. If it has heard
-    /// of the token since it last asked, the promises of the others may last longer than it knows.
+    /// The node has no lease. It stays ready for as long as an election takes. If it has heard of
+    /// the token since it last asked, the promises of the others may last longer than it knows.
     pub(crate) fn on_no_majority(&mut self, out: &mut Outbox<TokenRing>) {
         if self.now < self.ready_until {
             out.arm(Timer::NoMajority, self.ready_until - self.now);
-            let heard_since = self.lease.end + self.config.heartbeat / 2 < self.promise.until;
-            if heard_since && self.token.is_none() {
-                self.request_lease(out);
-            }
-            return;
+        } else if self.readiness != Readiness::NoMajority {
+            self.readiness = Readiness::NoMajority;
+            out.notify(Notification::Ready(false));
+            self.reject_waiters(Error::NoMajority, |_| true, out);
         }
-        self.readiness = Readiness::NoMajority;
-        out.notify(Notification::Ready(false));
-        self.reject_waiters(Error::NoMajority, |_| true, out);
+        let known_until = self.now.max(self.lease.end + self.config.heartbeat / 2);
+        if known_until < self.promise.until && self.token.is_none() {
+            self.request_lease(out);
+        }
     }
 }
