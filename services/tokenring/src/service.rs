@@ -107,6 +107,10 @@ impl Service {
         }
         let missing = match &self.0.mode {
             Mode::Textbook(next) => &format!("its next machine, {}", next.name),
+            // The token may be lost, or the links silent. Starting more nodes would not help.
+            Mode::Robust(_) if self.is_linked_to_majority() => {
+                return Some("waits for a token that a majority of the ring confirms".into());
+            }
             Mode::Robust(_) => "a majority of the ring",
         };
         Some(match self.0.peers.rejection() {
@@ -115,6 +119,16 @@ impl Service {
                 format!("waits for {missing}; {}", advice::start("tokenring", "tokenring-node"))
             }
         })
+    }
+
+    /// Whether this node and those to which it has a link are a majority of the members. A node
+    /// that waits for a token sends nothing, so this opens the links for the next call.
+    fn is_linked_to_majority(&self) -> bool {
+        let added = self.0.added.lock().expect("not poisoned");
+        let members = self.0.initial.keys().chain(added.keys());
+        members.clone().for_each(|id| self.0.peers.connect(*id));
+        let linked = members.clone().filter(|id| self.0.peers.is_linked(**id)).count();
+        members.count() / 2 < linked + 1
     }
 
     /// Keeps the link to the next machine of Le Lann's ring open, because a slow connection attempt

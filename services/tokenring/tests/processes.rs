@@ -141,6 +141,16 @@ async fn stopping_node_passes_the_token_on_when_its_client_has_unlocked() {
 }
 
 #[tokio::test]
+async fn restarted_holder_says_that_it_waits_for_a_token_and_not_for_other_nodes() {
+    // No token is regenerated within the deadline.
+    let mut ring = start(3, &[("TOKENRING_TOKEN_TIMEOUT_MS", "600000")]);
+    let _guard = client(&ring, 1).lock(&options()).await.expect("locked");
+    ring.kill(1);
+    ring.run(1);
+    until_logged(&ring[1], "waits for a token").await;
+}
+
+#[tokio::test]
 async fn minority_is_alive_but_not_ready_and_grants_nothing() {
     let mut ring = start(3, &[]);
     client(&ring, 1).start().await.expect("there is a token");

@@ -17,7 +17,7 @@ function activityOf(node) {
   if (view.lock)
     return { kind: "lock", label: clientName(view.lock.label), id: view.lock.fencing_token };
   if (view.has_token) return { kind: "token" };
-  if (view.is_ready === false) return { kind: "down", label: "no majority", id: "minority" };
+  if (view.is_ready === false) return { kind: "down", label: "not ready", id: "not ready" };
   if (view.waiting > 0)
     return { kind: "wait", label: `${clientName(list(view.waiters)[0])} waits` };
   return { kind: null };

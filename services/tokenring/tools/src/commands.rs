@@ -284,7 +284,7 @@ async fn status(session: &Session) -> Result<(), Failure> {
             continue;
         };
         let token = match (view.is_ready, view.has_token) {
-            (false, _) => Cell::painted("no majority", Color::Red),
+            (false, _) => Cell::painted("not ready", Color::Red),
             (true, true) => Cell::painted("here", Color::Green),
             (true, false) => "".into(),
         };
