@@ -20,7 +20,7 @@ use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServi
 use protocol::{NodeId, RequestId};
 use tokenring_protocol::{
     Error, Event, FencingToken, Grant, Lock, Member, Message, Notification, Record, Request,
-    RevokeReason, Ring, TokenRing, shorten_for_drift,
+    RevokeReason, Ring, TokenRing, majority, shorten_for_drift,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -107,11 +107,17 @@ impl Service {
         }
         let missing = match &self.0.mode {
             Mode::Textbook(next) => &format!("its next machine, {}", next.name),
-            // The token may be lost, or the links silent. Starting more nodes would not help.
-            Mode::Robust(_) if self.is_linked_to_majority() => {
-                return Some("waits for a token that a majority of the ring confirms".into());
+            Mode::Robust(_) => {
+                let members = self.members();
+                // A node that waits for a token sends nothing, so open the links for the next call.
+                members.iter().for_each(|id| self.0.peers.connect(*id));
+                let linked = members.iter().filter(|id| self.0.peers.is_linked(**id)).count();
+                if linked + 1 >= majority(members.len()) {
+                    // The token is lost, or the links are silent. More nodes would not help.
+                    return Some("waits for a token that a majority of the ring confirms".into());
+                }
+                "a majority of the ring"
             }
-            Mode::Robust(_) => "a majority of the ring",
         };
         Some(match self.0.peers.rejection() {
             Some(rejection) => format!("waits for {missing}, and {rejection}"),
@@ -121,14 +127,10 @@ impl Service {
         })
     }
 
-    /// Whether this node and those to which it has a link are a majority of the members. A node
-    /// that waits for a token sends nothing, so this opens the links for the next call.
-    fn is_linked_to_majority(&self) -> bool {
+    /// Returns the initial members and those that have joined since.
+    fn members(&self) -> Vec<NodeId> {
         let added = self.0.added.lock().expect("not poisoned");
-        let members = self.0.initial.keys().chain(added.keys());
-        members.clone().for_each(|id| self.0.peers.connect(*id));
-        let linked = members.clone().filter(|id| self.0.peers.is_linked(**id)).count();
-        members.count() / 2 < linked + 1
+        self.0.initial.keys().chain(added.keys()).copied().collect()
     }
 
     /// Keeps the link to the next machine of Le Lann's ring open, because a slow connection attempt

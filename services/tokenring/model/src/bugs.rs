@@ -16,7 +16,7 @@
 
 use protocol::{Effect, NodeId, Protocol as _};
 use simulator::{Bug, Mutation};
-use tokenring_protocol::{Event, Notification, Record, Ring, TokenRing};
+use tokenring_protocol::{Event, Notification, Record, Ring, TokenRing, majority};
 
 const REGENERATE_ALONE: &str = "regenerate-alone";
 const FIXED_QUORUM: &str = "fixed-quorum";
@@ -70,10 +70,6 @@ pub(crate) fn quorum(bug: Option<&str>, initial: &Ring) -> Option<usize> {
         FIXED_QUORUM => Some(majority(initial.len())),
         _ => None,
     }
-}
-
-fn majority(nodes: usize) -> usize {
-    nodes / 2 + 1
 }
 
 struct RegenerateAlone;

@@ -24,7 +24,7 @@ use std::time::Duration;
 use protocol::{Input, NodeId, Outbox, Protocol};
 
 pub use self::fencing::{FencingToken, MAX_NODE_ID};
-pub use self::lock::{RobustLock, shorten_for_drift};
+pub use self::lock::{RobustLock, majority, shorten_for_drift};
 pub use self::messages::{
     Ack, Admit, Announce, Change, ChangeRequest, Error, Event, Grant, Incarnation, LeaseRequest,
     Lock, Member, Membership, Message, Notification, Probe, ProbeResponse, Record, Request,

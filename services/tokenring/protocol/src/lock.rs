@@ -57,8 +57,9 @@ use crate::{
     Timer, Token, TokenRing,
 };
 
-fn majority(ring: &Ring) -> usize {
-    ring.len() / 2 + 1
+/// Returns the smallest number of nodes that is more than half of `members`.
+pub fn majority(members: usize) -> usize {
+    members / 2 + 1
 }
 
 /// A node of the robust lock.
@@ -144,7 +145,7 @@ impl RobustLock {
 
     /// The number of members that it takes to create a token and give it a lease.
     fn quorum(&self, ring: &Ring) -> usize {
-        self.config.quorum.unwrap_or(majority(ring))
+        self.config.quorum.unwrap_or(majority(ring.len()))
     }
 
     /// The other nodes in the order of the ring, beginning after `node`.

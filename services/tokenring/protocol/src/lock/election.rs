@@ -79,6 +79,11 @@ impl RobustLock {
         self.request_votes(None, out);
     }
 
+    /// How long clients may wait for an election that succeeds at the first attempt.
+    pub(crate) fn time_to_elect(&self) -> Duration {
+        3 * self.config.heartbeat
+    }
+
     /// Doubles with each attempt, so that an election also ends on slow disks and networks.
     fn election_timeout(&self) -> Duration {
         let backoff = self.config.heartbeat * (1 << self.attempts.clamp(1, 8)) / 2;
@@ -118,7 +123,7 @@ impl RobustLock {
             self.enter_round(round, out);
             // The candidate has reached a majority, so clients can wait out a split vote.
             let retry_at = self.now + 2 * self.election_timeout();
-            self.ready_until = self.ready_until.max(retry_at + 3 * self.config.heartbeat);
+            self.ready_until = self.ready_until.max(retry_at + self.time_to_elect());
         }
         Vote { request, round: self.round.unwrap_or(0), is_granted }
     }

@@ -176,7 +176,7 @@ impl RobustLock {
             return;
         }
         self.lease.end = end;
-        self.ready_until = end + 3 * self.config.heartbeat;
+        self.ready_until = end + self.time_to_elect();
         out.arm(Timer::NoMajority, self.lease_left());
         if self.readiness != Readiness::Ready {
             self.readiness = Readiness::Ready;

@@ -112,7 +112,7 @@ impl RobustLock {
             self.ring.len().div_ceil(2)
         } else {
             // In a ring of two, the other node is part of every majority.
-            majority(&self.ring).min(self.successors(self.me()).count())
+            majority(self.ring.len()).min(self.successors(self.me()).count())
         };
         if needed <= voters.count() {
             self.become_voter(out);
@@ -132,7 +132,7 @@ impl RobustLock {
         let empty = empty.filter(|(_, disk)| (disk.since..=disk.until).contains(&at));
         let others: BTreeMap<_, _> = empty.map(|(id, disk)| (*id, disk.incarnation)).collect();
         let needed = if self.recovery.is_start_requested || self.has_waited(at) {
-            majority(&self.ring)
+            majority(self.ring.len())
         } else {
             self.ring.len()
         };
