@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use testing::bench::figures::{Figure, Section};
 use testing::bench::load::Tally;
-use testing::bench::process::{FAILURES, POLL_INTERVAL, until_serving};
+use testing::bench::process::FAILURES;
 use testing::bench::rounds::Rounds;
 use testing::bench::scale::Scale;
 use testing::bench::spread::Spread;
@@ -203,9 +203,6 @@ async fn fail_holder(cli: &Cli, schedule: Schedule, signal: Signal) -> anyhow::R
         ring[victim].signal(signal);
         times_ms.push((timeout(DEADLINE, waiting).await??? - killed).as_secs_f64() * 1e3);
         ring.run(victim);
-        // A node listens before its peers have reconnected. Until then, the next failure would be
-        // the second of two.
-        until_serving(&ring[victim], ring.address(victim), POLL_INTERVAL).await?;
         Kind::Ring(NODES).until_ready(&ring).await?;
     }
     Ok(Spread::of(times_ms))
