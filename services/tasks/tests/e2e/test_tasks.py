@@ -19,7 +19,7 @@ def generated_token() -> str:
     with pytest.raises(urllib.error.HTTPError) as refusal:
         urllib.request.urlopen(f"http://127.0.0.1:{system.port('tasks', 'tasks-master', 1)}/tasks")
     [command] = re.findall(r"\$\((docker compose [^)]+)\)", refusal.value.read().decode())
-    return topology.run(*command.replace("-p ensemble", f"-p {topology.PROJECT}").split()).strip()
+    return topology.run(*command.split()).strip()
 
 
 def call(token: str, path: str, body: dict | None = None) -> bytes:
