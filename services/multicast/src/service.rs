@@ -10,7 +10,8 @@ use chassis::peers::{Hooks, Peer, Peers, id_from_name, parse_nodes, rejection};
 use chassis::process::compat::print;
 use chassis::status::invalid;
 use chassis::{
-    Chassis, EffectHandler, Events, HopSpans, Inbox, Services, Shutdown, advice, log_limited,
+    Chassis, EffectHandler, Events, HopSpans, Inbox, InjectedFaults, Services, Shutdown, advice,
+    log_limited,
 };
 use multicast_protocol::{
     Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
@@ -57,6 +58,7 @@ struct Shared {
     /// Whether to print the delivered messages, as in the original spec (`docs/origin.md`).
     prints_messages: bool,
     events: Events,
+    faults: InjectedFaults,
     shutdown: Shutdown,
 }
 
@@ -82,6 +84,7 @@ impl Service {
             services: members.iter().map(|member| format!("multicast-{}", member.id.0)).collect(),
             prints_messages,
             events: chassis.events.clone(),
+            faults: chassis.faults.clone(),
             shutdown: chassis.shutdown.clone(),
         }))
     }
@@ -179,6 +182,12 @@ impl Service {
         let mut last = self.0.last.subscribe();
         let mut phase = self.0.phase.subscribe();
         let mut shutdown = self.0.shutdown.clone();
+        // Any response from a paused node would keep its client from trying another one.
+        self.0.faults.wait_until_resumed().await;
+        let keep_alive_is_due = async || {
+            tokio::time::sleep(KEEP_ALIVE_INTERVAL).await;
+            self.0.faults.wait_until_resumed().await;
+        };
         let start = Some(write_position(position));
         if responses.send(Ok(pb::WatchResponse { start, ..Default::default() })).await.is_err() {
             return;
@@ -198,7 +207,7 @@ impl Service {
             }
             let response = tokio::select! {
                 _ = last.changed() => continue,
-                () = tokio::time::sleep(KEEP_ALIVE_INTERVAL) => {
+                () = keep_alive_is_due() => {
                     self.check_phase().map(|()| pb::WatchResponse::default())
                 }
                 _ = phase.wait_for(|phase| *phase == Phase::NoQuorum) => {

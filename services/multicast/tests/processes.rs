@@ -5,9 +5,10 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
+use chassis::client::inject::Injection;
 use chassis::client::{AnyNode, CallError};
-use multicast::client::Client;
 use multicast::client::pb::get_status_response::Phase;
+use multicast::client::{Client, Watch};
 use rustix::process::Signal;
 use testing::cluster::Cluster;
 use testing::commands::Shell;
@@ -33,7 +34,7 @@ fn nodes(initial_size: usize) -> Cluster<usize> {
 async fn start() -> Cluster<usize> {
     let mut group = nodes(3);
     for id in 1..=3 {
-        group.run_with(id, &[LONG_TIMEOUT, LOG_LINKS]);
+        group.run_with(id, &[LONG_TIMEOUT, LOG_LINKS, ("ENSEMBLE_FAULTS", "on")]);
     }
     for id in 1..=3 {
         let client = client(&group, id);
@@ -55,6 +56,27 @@ fn client(group: &Cluster<usize>, id: usize) -> Client {
 /// Sends a text as Ann through one node, and waits until it is delivered.
 async fn say(group: &Cluster<usize>, id: usize, text: &str) {
     client(group, id).author("ann").send(&[text.to_owned()]).await.expect("it is delivered");
+}
+
+/// Opens a watch at node 1, which may continue at the other nodes.
+async fn watch_at_first_node(group: &Cluster<usize>) -> Watch {
+    let any_node =
+        AnyNode::new(Connector::new(None), &group.addresses(1..=3), DEADLINE).map(Client);
+    let mut watch = any_node.expect("addresses").watch(0);
+    watch.open().await.expect("it opens");
+    watch
+}
+
+/// Waits for the next post, and returns its texts.
+async fn next_texts(mut watch: Watch) -> Vec<String> {
+    let texts = async {
+        loop {
+            if let Some(post) = watch.next().await.expect("a batch").posts.pop() {
+                return post.texts;
+            }
+        }
+    };
+    tokio::time::timeout(DEADLINE, texts).await.expect("the watch returns a post")
 }
 
 /// Starts a second process as node 1, at this address.
@@ -122,21 +144,21 @@ async fn member_joins_again_after_another_process_has_run_in_its_place() {
 #[tokio::test]
 async fn watch_that_fails_over_before_its_first_batch_misses_nothing() {
     let group = start().await;
-    let any_node =
-        AnyNode::new(Connector::new(None), &group.addresses(1..=3), DEADLINE).map(Client);
-    let mut watch = any_node.expect("addresses").watch(0);
-    watch.open().await.expect("it opens at the first node");
+    let watch = watch_at_first_node(&group).await;
     group[1].signal(Signal::KILL);
     say(&group, 2, "during the failover").await;
-    let first_text = async {
-        loop {
-            if let Some(post) = watch.next().await.expect("a batch").posts.pop() {
-                return post.texts;
-            }
-        }
-    };
-    let texts = tokio::time::timeout(DEADLINE, first_text).await.expect("the text is not skipped");
-    assert_eq!(texts, ["during the failover"]);
+    assert_eq!(next_texts(watch).await, ["during the failover"]);
+}
+
+/// Containers and pods are paused by injection, which leaves the node's gRPC server running.
+#[tokio::test]
+async fn watch_leaves_a_node_with_an_injected_pause() {
+    let group = start().await;
+    let watch = watch_at_first_node(&group).await;
+    let pause = Injection::Pause { for_ms: 600_000 };
+    pause.inject(&Connector::new(None), group.address(1)).await.expect("it accepts faults");
+    say(&group, 2, "during the pause").await;
+    assert_eq!(next_texts(watch).await, ["during the pause"]);
 }
 
 #[tokio::test]

@@ -267,7 +267,9 @@ impl InjectedFaults {
         !is_blocked
     }
 
-    pub(crate) async fn wait_until_resumed(&self) {
+    /// Waits until an injected pause has ended. The driver waits by itself, but a task that
+    /// responds to clients on its own must call this, or the process would seem to be running.
+    pub async fn wait_until_resumed(&self) {
         loop {
             let changed = self.changed.notified();
             let Some(until) = self.state().paused_until() else { return };

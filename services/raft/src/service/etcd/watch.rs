@@ -393,6 +393,8 @@ impl WatchStream {
     }
 
     async fn send(&self, response: pb::WatchResponse) -> Result<(), Status> {
+        // A progress report from a paused node would keep its client from trying another one.
+        self.service.0.faults.wait_until_resumed().await;
         self.responses
             .send(Ok(response))
             .await

@@ -94,6 +94,23 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
     }
 }
 
+/// Containers and pods are paused by injection, which leaves the node's gRPC server running.
+#[tokio::test]
+async fn watch_leaves_a_node_with_an_injected_pause() {
+    let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    let [leader, follower] = [leader, follower].map(|id| cluster.nodes.address(id));
+    let connector = Connector::new(None);
+    // The watch starts at the first address, unless that node is too slow.
+    let options = Options { deadline: TEST_TIMEOUT, attempt: TEST_TIMEOUT };
+    let client = Client::new(connector.clone(), [follower, leader], options).unwrap();
+    let mut watch = client.watch(watch_of("during")).await.unwrap();
+    Injection::Pause { for_ms: 600_000 }.inject(&connector, follower).await.unwrap();
+    let written = cluster.client().session().send(put("during", "1")).await.unwrap();
+    let event = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
+    assert_eq!(event.unwrap().kv.unwrap().mod_revision, written.header.unwrap().revision);
+}
+
 #[tokio::test]
 async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
     let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
