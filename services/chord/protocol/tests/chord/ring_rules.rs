@@ -421,9 +421,11 @@ fn member_count_is_announced_in_a_second_lap() {
 fn member_count_that_would_skip_its_origin_returns_with_a_distance_of_zero() {
     let mut node = Node::member(Additions { member_count: true, ..TEXTBOOK }, &[]);
     let request_id = RequestId(7);
-    let count = MemberCount { origin: peer(20), request_id, nodes: 3, distance: 60, total: None };
-    node.receive(8, Body::Count(count));
-    assert!(matches!(node.sent[..], [Body::Count(MemberCount { distance: 0, .. })]));
+    for (distance, expected) in [(52, 60), (60, 0)] {
+        let count = MemberCount { origin: peer(20), request_id, nodes: 3, distance, total: None };
+        node.receive(8, Body::Count(count));
+        assert!(matches!(node.sent.pop(), Some(Body::Count(sent)) if sent.distance == expected));
+    }
 }
 
 #[test]

@@ -1,14 +1,16 @@
 //! Tests a single node, with the test playing the role of all the other nodes.
 
+mod link_margin;
 mod lookup_endings;
+mod restarts;
 
 use std::time::Duration;
 
 use chord_protocol::{
     Action, Attempt, Body, Chord, Config, Content, Fingerprint, Group, HOPS_LIMIT, Hop, Id,
     Interval, Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, OperationError,
-    Outcome, Peer, PeerRequest, PeerResponse, Proposal, Reason, Rejection, Request, Route, Step,
-    Timer, Timestamp, Version, Vote, WriteId,
+    Outcome, Peer, PeerRequest, PeerResponse, Proposal, Reason, Record, Rejection, Request, Route,
+    Step, StoredNode, Timer, Timestamp, Version, Vote, WriteId,
 };
 use protocol::{Effect, Input, Outbox, Protocol as _, RequestId};
 use rand::SeedableRng as _;
@@ -30,6 +32,7 @@ struct TestNode {
     notifications: Vec<Notification>,
     routes: Vec<Route>,
     counts: Vec<MemberCount>,
+    records: Vec<Record>,
     /// The timeout of the last request.
     timeout: Duration,
     /// The ring of the other nodes.
@@ -38,8 +41,11 @@ struct TestNode {
 
 impl TestNode {
     fn start(config: Config, contacts: &[u64]) -> Self {
-        let contacts = contacts.iter().map(|id| peer(*id)).collect();
-        let node = Chord::new(config, contacts, StdRng::seed_from_u64(0));
+        Self::restore(config, contacts.iter().map(|id| peer(*id)).collect(), StoredNode::default())
+    }
+
+    fn restore(config: Config, contacts: Vec<Peer>, stored: StoredNode) -> Self {
+        let node = Chord::restore(config, contacts, stored, StdRng::seed_from_u64(0));
         let mut test = Self {
             node,
             now: ms(0),
@@ -49,6 +55,7 @@ impl TestNode {
             notifications: Vec::new(),
             routes: Vec::new(),
             counts: Vec::new(),
+            records: Vec::new(),
             timeout: ms(0),
             ring: None,
         };
@@ -78,8 +85,12 @@ impl TestNode {
                     }
                 }
                 Effect::Notify(notification) => self.notifications.push(notification),
-                Effect::Disarm(_) | Effect::Persist(_) => (),
-                Effect::Write(_) => writes += 1,
+                Effect::Disarm(_) => (),
+                Effect::Persist(record) => self.records.push(record),
+                Effect::Write(record) => {
+                    self.records.push(record);
+                    writes += 1;
+                }
             }
         }
         if 0 < writes {
@@ -270,6 +281,19 @@ fn node_starts_a_ring_only_if_all_contacts_are_joining() {
     }
     test.stabilize_at(seconds(63));
     assert!(test.node.ring().is_member());
+}
+
+#[test]
+fn node_without_contacts_starts_a_ring_only_if_it_may_and_has_waited() {
+    for create_after in [Some(seconds(1)), None] {
+        let create_alone_after = seconds(5);
+        let config = Config { create_after, create_alone_after, ..Config::new(peer(16), BITS) };
+        let mut test = TestNode::start(config, &[]);
+        test.stabilize_at(seconds(4));
+        assert!(!test.node.ring().is_member());
+        test.stabilize_at(seconds(5));
+        assert_eq!(test.node.ring().is_member(), create_after.is_some());
+    }
 }
 
 #[test]
