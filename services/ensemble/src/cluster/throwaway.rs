@@ -141,17 +141,13 @@ pub(crate) async fn plan_system(
     Ok(plan)
 }
 
-/// Stops these services gracefully, and waits until they have ended.
+/// Stops these services gracefully, and waits until they have ended. The supervisor kills one that
+/// exceeds its grace period.
 pub(crate) async fn stop_services(directory: &StateDirectory, services: Vec<String>) -> Result<()> {
     control::send(directory, &Request::Stop(services.clone())).await?;
-    wait_until_over(directory, &services).await
-}
-
-/// Waits until these services have ended. The supervisor kills one that exceeds its grace period.
-pub(crate) async fn wait_until_over(directory: &StateDirectory, services: &[String]) -> Result<()> {
     loop {
         let state = directory.running()?.context("the test cluster has stopped")?;
-        if state.only(services).services.iter().all(|service| service.state.is_over()) {
+        if state.only(&services).services.iter().all(|service| service.state.is_over()) {
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;

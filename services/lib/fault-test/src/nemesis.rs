@@ -15,7 +15,7 @@ use chassis::platform::Signal;
 use command::{Failure, Frontend, Node};
 use history::{Fault, FaultKind};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use self::damage::DamagedFile;
 pub use self::scaling::{EXTRA_NODES, Ports, Scalable, Step};
@@ -37,21 +37,20 @@ pub trait Cluster: Send + Sync {
     /// The frontend through which clients reach the nodes.
     fn frontend(&self) -> Arc<dyn Frontend>;
 
-    /// Sends a signal to the process of a service. Returns false if it runs elsewhere, such as in a
+    /// Sends a signal to the process of a service. Returns false if it runs on Windows or in a
     /// container. The nemesis then requests the fault from the process itself.
     fn signal(&self, service: &str, signal: Signal) -> bool;
 
-    /// Kills a process that [`Self::signal`] has paused. It stays down until [`Self::start`].
-    fn kill(&self, service: &str) -> Work;
+    /// Whether [`Self::kill`] works for a service. If not, the nemesis asks its process to exit.
+    fn can_kill(&self, service: &str) -> bool;
+
+    /// Kills the processes of these services at the same time, which stay down until
+    /// [`Self::start`], or deletes their pods.
+    fn kill(&self, services: &[String]) -> Work;
 
     /// Stops these services gracefully. They stay down until [`Self::start`]. Returns `None` if
     /// they run elsewhere.
     fn stop(&self, _services: &[String]) -> Option<Work> {
-        None
-    }
-
-    /// Deletes the pods of these services at once. Returns `None` if they do not run in pods.
-    fn delete(&self, _services: &[String]) -> Option<Work> {
         None
     }
 
@@ -210,10 +209,7 @@ impl Nemesis<'_> {
                 Ok(())
             }
             FaultKind::Damage => self.damage(hit).await,
-            FaultKind::Pause | FaultKind::MajorityLoss => {
-                let (_, remote) = self.pause(hit);
-                self.request(&remote, Injection::Pause { for_ms }).await
-            }
+            FaultKind::Pause | FaultKind::MajorityLoss => self.pause(hit, for_ms).await,
             FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Bridge => {
                 let frontend = self.cluster.frontend();
                 let named = |nodes| network::named(frontend.connector(), nodes);
@@ -230,25 +226,22 @@ impl Nemesis<'_> {
         }
     }
 
-    /// Pauses the local processes. Returns them, and the processes that run elsewhere.
-    fn pause(&self, nodes: &[Node]) -> (Vec<Node>, Vec<Node>) {
-        nodes.iter().cloned().partition(|node| self.cluster.signal(&node.service, Signal::Stop))
+    /// Pauses processes with a signal, or else asks them to pause themselves for this time.
+    async fn pause(&self, nodes: &[Node], for_ms: u32) -> anyhow::Result<()> {
+        let mut running = nodes.to_vec();
+        running.retain(|node| !self.cluster.signal(&node.service, Signal::Stop));
+        self.request(&running, Injection::Pause { for_ms }).await
     }
 
-    /// Pauses all processes before it kills the first one, so that they fail at the same time.
+    /// Kills processes. A container's runtime starts it again at once.
     async fn kill(&mut self, nodes: &[Node]) -> anyhow::Result<()> {
-        if let Some(deletion) = self.cluster.delete(&services(nodes)) {
-            self.newest().stopped = services(nodes);
-            return deletion.await.map_err(described);
+        let (killable, others): (Vec<_>, Vec<_>) =
+            nodes.iter().cloned().partition(|node| self.cluster.can_kill(&node.service));
+        if !killable.is_empty() {
+            self.newest().stopped.extend(services(&killable));
+            self.cluster.kill(&services(&killable)).await.map_err(described)?;
         }
-        let (local, remote) = self.pause(nodes);
-        self.newest().stopped.extend(services(&local));
-        for node in local {
-            let killed = timeout(NODE_TIMEOUT, self.cluster.kill(&node.service)).await;
-            let killed = killed.map_err(|_| anyhow!("{} did not die", node.service))?;
-            killed.map_err(described)?;
-        }
-        self.request(&remote, Injection::Kill).await
+        self.request(&others, Injection::Kill).await
     }
 
     /// Stops processes gracefully. A container's runtime starts it again at once.

@@ -4,20 +4,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
 
 use super::scaling::ScalableSystem;
-use crate::cluster::throwaway::{Volumes, stop_services, wait_until_over};
+use crate::cluster::throwaway::{Volumes, stop_services};
 use crate::commands::system::frontend::Terminal;
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Keeps the supervisor from restarting a killed process before it is told to leave it stopped.
+const MIN_DOWNTIME: Duration = Duration::from_secs(30);
 /// How long one client operation may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 
@@ -91,16 +93,18 @@ impl Cluster for Processes {
         self.pid(service).is_some_and(|pid| send_signal(pid, signal).is_ok())
     }
 
-    fn kill(&self, service: &str) -> Work {
+    fn can_kill(&self, service: &str) -> bool {
+        self.pid(service).is_some()
+    }
+
+    fn kill(&self, services: &[String]) -> Work {
         let directory = self.directory.clone();
-        let pid = self.pid(service);
-        let service = service.to_owned();
+        let services = services.to_vec();
         Box::pin(async move {
-            // The request keeps the supervisor from restarting the process, which is paused and so
-            // cannot shut down gracefully.
-            control::send(&directory, &Request::Stop(vec![service.clone()])).await?;
-            send_signal(pid.context("the process has already exited")?, Signal::Kill)?;
-            Ok(wait_until_over(&directory, &[service]).await?)
+            // In the other order, the processes would have time to shut down gracefully.
+            let kill = Request::Kill { names: services.clone(), downtime: MIN_DOWNTIME };
+            control::send(&directory, &kill).await?;
+            Ok(stop_services(&directory, services).await?)
         })
     }
 

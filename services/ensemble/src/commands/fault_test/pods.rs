@@ -247,18 +247,18 @@ impl Cluster for Pods {
         false
     }
 
-    fn kill(&self, _service: &str) -> Work {
-        Box::pin(async { Err(Failure::new("a pod cannot be sent signals")) })
+    fn can_kill(&self, _service: &str) -> bool {
+        true
     }
 
-    fn delete(&self, services: &[String]) -> Option<Work> {
+    fn kill(&self, services: &[String]) -> Work {
         let tracker = self.tracker.clone();
         let pods: Vec<_> = services.iter().map(|service| tracker.pod(service).name).collect();
-        Some(Box::pin(async move {
+        Box::pin(async move {
             let result = tracker.kubectl.delete(&pods).await;
             tracker.deleted.send_replace(pods);
             Ok(result?)
-        }))
+        })
     }
 
     fn start(&self, service: &str) -> Work {
