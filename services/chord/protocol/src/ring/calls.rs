@@ -195,7 +195,7 @@ impl Ring {
                 PeerResponse::Info(self.node_info())
             }
             PeerRequest::Notify => {
-                if self.is_member() && !self.detector.is_suspected(from.id) {
+                if self.is_member() && self.may_become_predecessor(from.id) {
                     self.notify(&from, out);
                 }
                 PeerResponse::Info(self.node_info())

@@ -26,6 +26,16 @@ impl Ring {
         self.detector.left_until(id).is_some()
     }
 
+    /// Whether a node's `Notify` counts. The announcement of its departure may have overtaken that
+    /// message, and without a failure detector, it would then stay the predecessor forever.
+    pub(super) fn may_become_predecessor(&self, id: Id) -> bool {
+        if self.config.additions.failure_detector {
+            !self.detector.is_suspected(id)
+        } else {
+            !self.has_left(id)
+        }
+    }
+
     pub(super) fn begin_leaving(&mut self, out: &mut Outbox<Self>) {
         match self.phase {
             Phase::Joining(_) => self.finish_leaving(out),

@@ -242,6 +242,14 @@ fn stabilize_reveals_a_departure_whose_announcement_was_lost() {
     assert_eq!(node.successors(), [30]);
 }
 
+#[test]
+fn notify_that_arrives_after_its_sender_has_left_is_ignored() {
+    let mut node = Node::member(TEXTBOOK, &[]);
+    node.ask(8, leave(4, &[16]));
+    node.ask(8, PeerRequest::Notify);
+    assert_eq!(node.predecessor(), Some(4));
+}
+
 /// The response to any other request may have been overtaken by the announcement.
 #[test]
 fn departed_node_returns_only_by_answering_a_request_sent_after_it_left() {
