@@ -223,3 +223,17 @@ def test_task_ends_with_all_its_child_processes_on_windows(windows):
         output = windows.run("tasks", "run", "--", 'echo "task %TASK_ID%" & exit 7', code=7)
         assert '"task 3"' in output
         windows.run("tasks", "run", "--", "no-such-program", "x", code=127)
+
+
+def test_lock_ends_the_child_processes_of_its_command_on_windows(windows):
+    count = str(20_000_000 + os.getpid())
+    lock = ["tokenring", "lock", "--", "cmd", "/C"]
+    with windows.running("tokenring"):
+        windows.run(*lock, "exit 7", code=7)
+        with (windows.directory / "lock.log").open("w") as log:
+            command = [*windows.command, *lock, f"ping -n {count} 127.0.0.1"]
+            holder = subprocess.Popen(command, **windows.options(log))
+        wait_until("the command runs", lambda: processes_with(count))
+        windows.run("stop", *(f"tokenring-{id}" for id in range(1, 6)))
+        assert holder.wait(60) == 3
+        wait_until("the command ends", lambda: not processes_with(count))

@@ -10,6 +10,7 @@ use std::os::windows::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
 use std::{env, thread};
 
 use chassis::platform::{
@@ -21,6 +22,7 @@ use tokio::io::{
 };
 use tokio::net::windows::named_pipe::{NamedPipeServer, ServerOptions};
 use tokio::process::{Child, ChildStderr, ChildStdin};
+use win32job::{ExtendedLimitInfo, Job};
 
 use super::{
     CHECK_INTERVAL, Cause, CommandExit, Event, Launch, Output, PIPE_BYTES, ShimRequest, json_line,
@@ -97,10 +99,13 @@ impl Shim {
 }
 
 /// A command that shares the console of its caller. On Windows the caller supervises it itself, and
-/// a job object kills what is left of the command when the caller exits.
+/// the command dies with the caller.
 #[derive(Debug)]
 pub struct TerminalShim {
     child: Child,
+    /// Closing it kills the command's processes at once. `taskkill` would take longer to start than
+    /// a lease has to spare.
+    job: Option<Job>,
     lease_end: u64,
     stopped: Option<Cause>,
 }
@@ -118,7 +123,16 @@ impl TerminalShim {
         end_children_with_this_process();
         let mut command = tokio::process::Command::new(name);
         command.args(arguments).envs(variables.iter().cloned()).kill_on_drop(true);
-        Ok(Self { child: command.spawn()?, lease_end, stopped: None })
+        let job = Job::create_with_limit_info(ExtendedLimitInfo::new().limit_kill_on_job_close())?;
+        let mut child = command.spawn()?;
+        let handle = child.raw_handle().expect("a new child has a handle");
+        // A process that has already exited cannot join a job.
+        if let Err(error) = job.assign_process(handle as isize)
+            && child.try_wait()?.is_none()
+        {
+            return Err(error.into());
+        }
+        Ok(Self { child, job: Some(job), lease_end, stopped: None })
     }
 
     /// Executes a request.
@@ -132,21 +146,23 @@ impl TerminalShim {
     }
 
     fn stop(&mut self, cause: Cause) {
-        if let Some(pid) = self.child.id().filter(|_| self.stopped.is_none()) {
+        if self.job.take().is_some() {
             self.stopped = Some(cause);
-            // The command may have just exited.
-            let _ = send_signal(pid, Signal::Terminate);
         }
     }
 
     /// Waits until the command has exited. It is cancel safe.
     pub async fn exit(&mut self) -> io::Result<CommandExit> {
         loop {
-            if self.lease_end <= clock_ms() {
+            let left = Duration::from_millis(self.lease_end.saturating_sub(clock_ms()));
+            if left.is_zero() {
                 self.stop(Cause::Lease);
             }
-            if let Ok(status) = tokio::time::timeout(CHECK_INTERVAL, self.child.wait()).await {
-                let code = status?.code().unwrap_or(KILLED);
+            let delay = if self.job.is_none() { CHECK_INTERVAL } else { left.min(CHECK_INTERVAL) };
+            if let Ok(status) = tokio::time::timeout(delay, self.child.wait()).await {
+                self.job = None;
+                // A process that dies with its job reports success.
+                let code = status?.code().filter(|_| self.stopped.is_none()).unwrap_or(KILLED);
                 return Ok(CommandExit { code, stopped: self.stopped, failure: None, killed: 0 });
             }
         }
