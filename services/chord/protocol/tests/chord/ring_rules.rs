@@ -432,7 +432,8 @@ fn member_count_that_would_skip_its_origin_returns_with_a_distance_of_zero() {
     for (distance, expected) in [(52, 60), (60, 0)] {
         let count = MemberCount { origin: peer(20), request_id, nodes: 3, distance, total: None };
         node.receive(8, Body::Count(count));
-        assert!(matches!(node.sent.pop(), Some(Body::Count(sent)) if sent.distance == expected));
+        let sent = std::mem::take(&mut node.sent);
+        assert!(matches!(&sent[..], [Body::Count(count)] if count.distance == expected));
     }
 }
 
