@@ -9,6 +9,7 @@ use chassis::client::inject::Injection;
 use chassis::platform::{Signal, send_signal};
 use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
+use tokio::time::timeout;
 
 use super::scaling::ScalableSystem;
 use crate::cluster::throwaway::{Volumes, stop_services};
@@ -20,6 +21,8 @@ use crate::supervisor::state::StateDirectory;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps the supervisor from restarting a killed process before it is told to leave it stopped.
 const MIN_DOWNTIME: Duration = Duration::from_secs(30);
+/// A killed process may never end, for example if it waits for a hung disk.
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one client operation may take, in seconds.
 pub(super) const OPERATION_TIMEOUT: f64 = 1.0;
 
@@ -104,7 +107,9 @@ impl Cluster for Processes {
             // In the other order, the processes would have time to shut down gracefully.
             let kill = Request::Kill { names: services.clone(), downtime: MIN_DOWNTIME };
             control::send(&directory, &kill).await?;
-            Ok(stop_services(&directory, services).await?)
+            let stuck = anyhow!("{} did not die", services.join(" or "));
+            let stopped = timeout(KILL_TIMEOUT, stop_services(&directory, services)).await;
+            Ok(stopped.map_err(|_| stuck)??)
         })
     }
 
