@@ -53,7 +53,8 @@ impl Waiting {
         });
     }
 
-    /// Lets health checks tell clients when their requests are waiting for a slow link.
+    /// Lets health checks tell clients when their requests are waiting for a slow link. In return,
+    /// [`Self::track`] tells the margin when the disk is stalled.
     pub(crate) fn report_transfers(&self, margin: LinkMargin) {
         let _ = self.link_margin.set(margin);
     }
@@ -93,8 +94,12 @@ impl Waiting {
         loop {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
+            let is_disk_stalled = before.is_some() && before == disk_progress;
+            if let Some(margin) = self.link_margin.get() {
+                margin.set_disk_stalled(is_disk_stalled);
+            }
             let text = match &explain {
-                _ if before.is_some() && before == disk_progress => Ok(Some(STALLED_DISK.into())),
+                _ if is_disk_stalled => Ok(Some(STALLED_DISK.into())),
                 Some(explain) => timeout(INTERVAL, explain()).await,
                 None => Ok(None),
             };

@@ -17,6 +17,7 @@ pub(crate) struct LinkMargin(Arc<Mutex<State>>);
 struct State {
     margin: Duration,
     last_progress: Option<Instant>,
+    is_disk_stalled: bool,
 }
 
 impl LinkMargin {
@@ -37,10 +38,18 @@ impl LinkMargin {
         self.state().last_progress = Some(Instant::now());
     }
 
+    pub(crate) fn set_disk_stalled(&self, is_stalled: bool) {
+        self.state().is_disk_stalled = is_stalled;
+    }
+
     /// If a long message is crossing a slow link, returns how long its next part may still take.
     /// Giving up on a request meanwhile would only put a second copy on that link.
+    ///
+    /// A node with a stalled disk gets no extra time. It falls behind and keeps receiving long
+    /// messages, so it would otherwise hold on to its clients for as long as the stall lasts.
     pub(crate) fn transfer_wait(&self) -> Option<Duration> {
         let state = self.state();
-        state.margin.checked_sub(state.last_progress?.elapsed())
+        let last_progress = state.last_progress.filter(|_| !state.is_disk_stalled)?;
+        state.margin.checked_sub(last_progress.elapsed())
     }
 }
