@@ -233,6 +233,10 @@ impl Service {
         self.0.leadership.borrow().leader.is_some()
     }
 
+    fn is_leader(&self) -> bool {
+        self.0.leadership.borrow().leader == Some(self.0.node.id)
+    }
+
     /// Keeps the node ready while it has a leader, the cluster's data, and a working disk.
     async fn track_readiness(self) {
         let mut leadership = self.0.leadership.subscribe();
@@ -280,9 +284,8 @@ impl Service {
     /// timeout, and lets the pending requests finish. The links stay open until then.
     async fn hand_over_on_shutdown(self) {
         self.0.shutdown.clone().requested().await;
-        let is_leader = self.0.leadership.borrow().leader == Some(self.0.node.id);
         // In the paper, the others replace a leader only after their election timeout.
-        if is_leader && !self.0.node.is_textbook {
+        if self.is_leader() && !self.0.node.is_textbook {
             let transfer = self.change_cluster(ConfChange::Transfer(None), Routing::Redirect);
             // It is normal that this fails when the whole cluster stops.
             match timeout(HANDOVER_TIMEOUT, transfer).await {

@@ -484,12 +484,16 @@ impl Service {
             let mut is_cut_off = false;
             if was_cut_off || 0 < self.0.is_cut_off.receiver_count() {
                 let read = self.query(Query::Revision, Some(Routing::Forward(LEADER_TIMEOUT)));
-                is_cut_off = match self.0.peers.timeout(CONFIRM_TIMEOUT, read).await {
-                    Some(outcome) => {
-                        outcome.is_err_and(|status| status.code() == Code::Unavailable)
-                    }
-                    None => true,
+                // While a follower waits for a slow link, the others may commit without it. No node
+                // is ahead of the leader, so its watches miss nothing during a transfer.
+                let outcome = if self.is_leader() {
+                    self.0.peers.timeout(CONFIRM_TIMEOUT, read).await
+                } else {
+                    timeout(CONFIRM_TIMEOUT, read).await.ok()
                 };
+                is_cut_off = outcome.is_none_or(|outcome| {
+                    outcome.is_err_and(|status| status.code() == Code::Unavailable)
+                });
             }
             if is_cut_off != was_cut_off {
                 self.0.is_cut_off.send_replace(is_cut_off);

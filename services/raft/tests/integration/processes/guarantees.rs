@@ -8,13 +8,42 @@ use chassis::client::inject::{Direction, Injection};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
-use raft::client::{Client, Error, Options};
+use raft::client::{Client, Error, Options, Watch};
 use rustix::process::Signal;
 use testing::wait::{until, until_logged};
 
 use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, TEST_TIMEOUT, get, get_stale, put};
 use super::load::Load;
-use super::watches::watch_of;
+use super::watches::{Stream, watch_of};
+
+/// Starts a cluster that accepts faults and keeps its leader. Also returns the leader and a
+/// follower.
+async fn start_with_long_timeouts(nodes: u64) -> (RaftCluster, u64, u64) {
+    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
+    let cluster = RaftCluster::start(nodes, &variables).await;
+    cluster.wait_for_replication().await;
+    let (leader, follower) = cluster.leader_and_follower().await;
+    (cluster, leader, follower)
+}
+
+/// Commits an entry that needs longer to reach this follower than a test may take.
+async fn begin_long_transfer(cluster: &RaftCluster, leader: u64, follower: u64) {
+    let [leader, follower] = [leader, follower].map(|id| cluster.nodes.address(id));
+    let slow = Injection::Bandwidth { kilobits_per_second: 30 };
+    slow.inject(&Connector::new(None), follower).await.unwrap();
+    cluster.client().send_to(leader, put("large", vec![7; 300_000])).await.unwrap();
+}
+
+/// Opens a watch that has no other node to move to.
+async fn watch_only_at(address: &str) -> Watch {
+    let client = Client::new(Connector::new(None), [address], Options::default()).unwrap();
+    client.watch(watch_of("during")).await.unwrap()
+}
+
+async fn assert_leaves_its_node(watch: &mut Watch) {
+    let result = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
+    assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+}
 
 #[tokio::test]
 async fn restarts_lose_no_data() {
@@ -81,12 +110,10 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
     // If only its responses are lost, the node still receives heartbeats and knows a leader.
     for direction in [Direction::Both, Direction::Out] {
         let address = cluster.nodes.address(cluster.leader_and_follower().await.1);
-        let client = Client::new(connector.clone(), [address], Options::default()).unwrap();
-        let mut watch = client.watch(watch_of("during")).await.unwrap();
+        let mut watch = watch_only_at(address).await;
         let partition = Injection::Partition { peers: Vec::new(), direction };
         partition.inject(&connector, address).await.unwrap();
-        let result = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
-        assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+        assert_leaves_its_node(&mut watch).await;
         let written = session.send(put("during", "1")).await.unwrap().header.unwrap();
         Injection::Heal.inject(&connector, address).await.unwrap();
         cluster.wait_for_replication().await;
@@ -97,25 +124,41 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
 /// Containers and pods are paused by injection, which leaves the node's gRPC server running.
 #[tokio::test]
 async fn watch_leaves_a_node_with_an_injected_pause() {
-    let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
-    let (leader, follower) = cluster.leader_and_follower().await;
-    let [leader, follower] = [leader, follower].map(|id| cluster.nodes.address(id));
-    let connector = Connector::new(None);
-    // The watch starts at the first address, unless that node is too slow.
-    let options = Options { deadline: TEST_TIMEOUT, attempt: TEST_TIMEOUT };
-    let client = Client::new(connector.clone(), [follower, leader], options).unwrap();
-    let mut watch = client.watch(watch_of("during")).await.unwrap();
-    Injection::Pause { for_ms: 600_000 }.inject(&connector, follower).await.unwrap();
-    let written = cluster.client().session().send(put("during", "1")).await.unwrap();
-    let event = tokio::time::timeout(TEST_TIMEOUT, watch.next()).await.expect("it is silent");
-    assert_eq!(event.unwrap().kv.unwrap().mod_revision, written.header.unwrap().revision);
+    let cluster = RaftCluster::start(1, &[("ENSEMBLE_FAULTS", "on")]).await;
+    let address = cluster.nodes.address(1);
+    let mut watch = watch_only_at(address).await;
+    Injection::Pause { for_ms: 600_000 }.inject(&Connector::new(None), address).await.unwrap();
+    assert_leaves_its_node(&mut watch).await;
+}
+
+#[tokio::test]
+async fn watch_leaves_a_follower_that_falls_behind_on_a_slow_link() {
+    let (cluster, leader, follower) = start_with_long_timeouts(3).await;
+    let mut watch = watch_only_at(cluster.nodes.address(follower)).await;
+    begin_long_transfer(&cluster, leader, follower).await;
+    assert_leaves_its_node(&mut watch).await;
+}
+
+#[tokio::test]
+async fn node_with_a_stalled_disk_does_not_keep_a_request_waiting_for_a_transfer() {
+    let (cluster, leader, follower) = start_with_long_timeouts(3).await;
+    let address = cluster.nodes.address(follower);
+    let mut watch = watch_only_at(address).await;
+    Injection::Stall { for_ms: 600_000 }.inject(&Connector::new(None), address).await.unwrap();
+    cluster.client().send_to(cluster.nodes.address(leader), put("during", "1")).await.unwrap();
+    // The follower has received this entry, so it has begun a sync.
+    watch.next().await.unwrap();
+    begin_long_transfer(&cluster, leader, follower).await;
+    let mut reader = KvClient::new(cluster.channel(follower).await);
+    let read = tokio::time::timeout(TEST_TIMEOUT, reader.range(get("during"))).await;
+    assert_eq!(read.expect("the node gives up").unwrap_err().code(), tonic::Code::Unavailable);
 }
 
 #[tokio::test]
 async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
-    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
-    let cluster = RaftCluster::start(2, &variables).await;
-    let (leader, follower) = cluster.leader_and_follower().await;
+    let (cluster, leader, follower) = start_with_long_timeouts(2).await;
+    let mut stream = Stream::open(cluster.channel(leader).await).await;
+    stream.create(watch_of("large")).await;
     let connector = Connector::new(None);
     let options = Options { deadline: TEST_TIMEOUT, attempt: Duration::from_secs(5) };
     let client = Client::new(connector.clone(), cluster.addresses(), options).unwrap();
@@ -126,20 +169,17 @@ async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
     slow.inject(&connector, cluster.nodes.address(follower)).await.unwrap();
     session.send(put("large", vec![7; 60_000])).await.unwrap();
     assert_eq!(cluster.nodes[leader].log().matches("large").count(), 1);
+    // No node is ahead of the leader, so it has kept its watch.
+    assert_eq!(stream.next().await.events.len(), 1);
 }
 
 #[tokio::test]
 async fn lease_is_renewed_through_a_follower_that_is_receiving_a_large_entry() {
-    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
-    let cluster = RaftCluster::start(3, &variables).await;
+    let (cluster, leader, follower) = start_with_long_timeouts(3).await;
     let client = cluster.client();
     client.session().send(LeaseGrantRequest { id: 1, ttl: 600 }).await.unwrap();
-    let (leader, follower) = cluster.leader_and_follower().await;
+    begin_long_transfer(&cluster, leader, follower).await;
     let follower = cluster.nodes.address(follower);
-    // The entry needs longer than the test may take.
-    let slow = Injection::Bandwidth { kilobits_per_second: 30 };
-    slow.inject(&Connector::new(None), follower).await.unwrap();
-    client.send_to(cluster.nodes.address(leader), put("large", vec![7; 300_000])).await.unwrap();
     assert_eq!(client.send_to(follower, LeaseKeepAliveRequest { id: 1 }).await.unwrap().ttl, 600);
 }
 

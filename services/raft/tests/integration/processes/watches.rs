@@ -45,7 +45,7 @@ impl Stream {
         Ok(response.expect("the stream is silent")?.expect("it ended without a reason"))
     }
 
-    async fn next(&mut self) -> WatchResponse {
+    pub(crate) async fn next(&mut self) -> WatchResponse {
         self.receive().await.unwrap()
     }
 
