@@ -17,8 +17,8 @@
 use std::fs;
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::Arc;
-use std::sync::mpsc::{self, SyncSender, TrySendError};
-use std::thread;
+use std::sync::mpsc::{self, Sender, SyncSender, TrySendError};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use chassis::disk::File;
@@ -34,6 +34,21 @@ pub(crate) struct Watermark {
     file: Arc<File>,
     origin: Origin,
     sync_requests: SyncSender<()>,
+    /// Dropping this ends the thread's pause between two syncs.
+    _pause: Sender<()>,
+    /// Must be the last field, because the thread runs until both senders are dropped.
+    _thread: JoinOnDrop,
+}
+
+/// Waits for the last sync, so that a closed log has no open files. On Windows, an open file can
+/// keep its name after it is removed.
+#[derive(Debug)]
+struct JoinOnDrop(Option<JoinHandle<()>>);
+
+impl Drop for JoinOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.take().map(JoinHandle::join);
+    }
 }
 
 impl Watermark {
@@ -51,14 +66,14 @@ impl Watermark {
     pub(crate) fn create(directory: &Directory, origin: Origin, number: u64) -> io::Result<Self> {
         let file = Arc::new(write(directory, origin, number)?);
         let (sync_requests, requests) = mpsc::sync_channel(1);
+        let (pause, paused) = mpsc::channel();
         let synced = file.clone();
-        thread::Builder::new().name("wal-watermark".into()).spawn(move || {
+        let thread = thread::Builder::new().name("wal-watermark".into()).spawn(move || {
             while requests.recv().is_ok() && synced.sync_data().is_ok() {
-                #[expect(clippy::disallowed_methods, reason = "this thread runs no tasks")]
-                thread::sleep(SYNC_INTERVAL);
+                let _ = paused.recv_timeout(SYNC_INTERVAL);
             }
         })?;
-        Ok(Self { file, origin, sync_requests })
+        Ok(Self { file, origin, sync_requests, _pause: pause, _thread: JoinOnDrop(Some(thread)) })
     }
 
     /// Records that this frame is durable. The record fits in one sector, so it cannot be torn.
@@ -80,4 +95,22 @@ fn encode(origin: Origin, number: u64) -> Vec<u8> {
     let mut bytes = [number.to_le_bytes(), origin.identity.to_le_bytes()].concat();
     bytes.extend(crc32c(&bytes).to_le_bytes());
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Advice;
+
+    #[test]
+    fn file_is_closed_once_the_watermark_is_dropped() {
+        let root = tempfile::tempdir().unwrap();
+        let advice = Advice { setting: "", replacement: "" };
+        let directory = Directory::open(root.path(), advice).unwrap();
+        let watermark = Watermark::create(&directory, Origin { node: 1, identity: 1 }, 0).unwrap();
+        let file = Arc::downgrade(&watermark.file);
+        watermark.advance(1).unwrap();
+        drop(watermark);
+        assert!(file.upgrade().is_none());
+    }
 }
