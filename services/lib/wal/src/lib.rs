@@ -12,7 +12,9 @@
 //! | `watermark.rs` | reveals that the log has lost its end |
 //! | `segment.rs`, `frame.rs` | the log's files, and the checksummed frames inside them |
 //! | `directory.rs` | the locked data directory, and the errors that involve it |
+//! | `background.rs` | waits for the log's threads when it closes |
 
+mod background;
 mod directory;
 pub mod frame;
 mod log;

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 
+use crate::background::JoinOnDrop;
 use crate::frame::{FRAME_HEADER, Header};
 use crate::segment::{self, MAX_BYTES, MIN_BYTES, Segment};
 use crate::watermark::{self, Watermark};
@@ -17,7 +18,8 @@ pub struct Log {
     frame_number: u64,
     watermark: Watermark,
     current: Segment,
-    next_segment: Option<JoinHandle<io::Result<Segment>>>,
+    /// This thread keeps the directory locked while it runs.
+    next_segment: JoinOnDrop<io::Result<Segment>>,
 }
 
 impl Log {
@@ -48,7 +50,8 @@ impl Log {
         frame_number: u64,
         watermark: Watermark,
     ) -> Self {
-        let mut log = Self { directory, frame_number, watermark, current, next_segment: None };
+        let next_segment = JoinOnDrop(None);
+        let mut log = Self { directory, frame_number, watermark, current, next_segment };
         log.prepare_next_segment();
         log
     }
@@ -79,7 +82,7 @@ impl Log {
     /// Makes the next frame the first one of a new segment.
     pub fn start_next_segment(&mut self) -> anyhow::Result<()> {
         let name = segment::name(self.sequence() + 1);
-        let ready = self.next_segment.take().and_then(|next| next.join().ok()).and_then(Result::ok);
+        let ready = self.next_segment.join().and_then(Result::ok);
         self.current = match ready {
             Some(next) => next,
             // The background thread failed, but the disk may have space again.
@@ -103,15 +106,6 @@ impl Log {
     fn prepare_next_segment(&mut self) {
         let thread = thread::Builder::new().name("wal-segment".into());
         // Without the thread, the segment is created when it is needed.
-        self.next_segment = thread.spawn(self.segment_creator()).ok();
-    }
-}
-
-impl Drop for Log {
-    fn drop(&mut self) {
-        // That thread keeps the directory locked. Its result no longer matters.
-        if let Some(next) = self.next_segment.take() {
-            let _ = next.join();
-        }
+        self.next_segment = JoinOnDrop(thread.spawn(self.segment_creator()).ok());
     }
 }

@@ -18,12 +18,13 @@ use std::fs;
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender, SyncSender, TrySendError};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use chassis::disk::File;
 use crc32c::crc32c;
 
+use crate::background::JoinOnDrop;
 use crate::{Directory, Origin};
 
 pub(crate) const NAME: &str = "watermark";
@@ -36,19 +37,9 @@ pub(crate) struct Watermark {
     sync_requests: SyncSender<()>,
     /// Dropping this ends the thread's pause between two syncs.
     _pause: Sender<()>,
-    /// Must be the last field, because the thread runs until both senders are dropped.
-    _thread: JoinOnDrop,
-}
-
-/// Waits for the last sync, so that a closed log has no open files. On Windows, an open file can
-/// keep its name after it is removed.
-#[derive(Debug)]
-struct JoinOnDrop(Option<JoinHandle<()>>);
-
-impl Drop for JoinOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.take().map(JoinHandle::join);
-    }
+    /// Waits for the last sync and closes the file, which on Windows can otherwise keep its name
+    /// after it is removed. Must come last, because the thread runs until both senders are dropped.
+    _thread: JoinOnDrop<()>,
 }
 
 impl Watermark {
