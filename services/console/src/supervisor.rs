@@ -81,7 +81,6 @@ pub struct Service {
     /// The state of its process.
     pub process: Process,
     /// Whether a user has asked for it to stop. It may still be running.
-    #[serde(default)]
     pub must_stop: bool,
 }
 

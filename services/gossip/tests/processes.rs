@@ -147,7 +147,7 @@ async fn full_map_names_its_limit() {
     }
     writes.join_all().await;
     let error = Shell::new(gossip_tools::SYSTEM.commands, &group.addresses([1]))
-        .fail("set more text", 1)
+        .fail("put more text", 1)
         .await;
     assert!(
         error.contains("'more', because the map has reached its limit of 1000 keys"),
@@ -165,14 +165,14 @@ async fn commands_use_any_node_or_the_one_that_is_named() {
         until(&group[1], attempt).await;
     };
     prints("send hello to all", "all 2 members have it after ").await;
-    shell.succeed("set motd hi\x07 --node 2").await;
+    shell.succeed("put motd hi\x07 --node 2").await;
     prints("get motd --node 1", "hi\\x07\n").await;
     prints("list mo", "KEY   VALUE   SET BY\nmotd  hi\\x07  2\n").await;
     assert_eq!(shell.fail("get none", 3).await, "none: there is no such key");
     let watched = tokio::select! {
         watched = shell.run_until("watch mo", 1) => watched.text,
         // The command prints nothing when its watch starts, so the write is repeated.
-        () = async { loop { shell.succeed("set mood good\x07").await; } } => unreachable!(),
+        () = async { loop { shell.succeed("put mood good\x07").await; } } => unreachable!(),
     };
     assert!(watched.ends_with(": mood = good\\x07\n"), "{watched}");
     let watched = tokio::select! {

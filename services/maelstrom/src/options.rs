@@ -209,7 +209,6 @@ pub enum NemesisName {
     /// Duplicates 30% of the messages to or from some nodes
     Duplication,
     /// Pauses a minority of the nodes (at least one). Later faults pause a majority
-    #[value(alias = "freeze")]
     Pause,
     /// Kills and restarts all nodes. Later faults kill only some of them
     Kill,

@@ -113,18 +113,11 @@ impl Storage {
         let origin = Origin { node: meta.node.0, identity: meta.identity };
         let (mut state, mut replay) = replay::read(&directory, origin)?;
         let records = recovered_records(&directory, origin, &state)?;
-        if !meta.has_watermark {
-            replay.allow_missing_watermark();
-        }
         if purpose == Purpose::Recovery && replay.accept_loss() {
             meta.has_lost_writes = true;
             meta.write(&directory).map_err(failed)?;
         }
         let wal = replay.into_log()?;
-        if !meta.has_watermark {
-            meta.has_watermark = true;
-            meta.write(&directory).map_err(failed)?;
-        }
         recovery::resolve(&directory, &mut meta, state.snapshot).map_err(failed)?;
         if purpose == Purpose::Restart && meta.has_lost_writes {
             let path = directory.path.display();

@@ -138,7 +138,6 @@ pub struct Vote {
     /// For [`Step::Commit`]: the fingerprint of its items in the interval.
     pub fingerprint: Option<Fingerprint>,
     /// Whether it is leaving because of a [`Request::Stop`](crate::Request::Stop).
-    #[serde(default)]
     pub is_stopping: bool,
     /// Its state.
     pub info: NodeInfo,

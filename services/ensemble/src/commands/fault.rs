@@ -97,7 +97,6 @@ enum Fault {
     /// Stop these services gracefully and start them again, even if they run in containers
     Restart(Group),
     /// Pause these services with SIGSTOP (containers resume after at most ten minutes)
-    #[command(alias = "freeze")]
     Pause(Group),
     /// Remove all faults from these services and both ends of their links [default: all services]
     Heal {

@@ -14,9 +14,7 @@ use crate::compose::roles;
 use crate::terminal::suggest::nearest;
 
 /// Variables that a user cannot set, and what to do instead.
-const RESERVED: [(&str, &str); 3] = [
-    // If the former name were ignored, `off` would leave fault injection on.
-    ("CHASSIS_FAULTS", "it is now called ENSEMBLE_FAULTS"),
+const RESERVED: [(&str, &str); 2] = [
     ("ENSEMBLE_TLS_DIR", "each service has its own certificate; use --certs DIRECTORY"),
     ("ENSEMBLE_EXIT_WITH_PARENT", "services always exit with their supervisor, so unset it"),
 ];

@@ -56,7 +56,6 @@ pub(crate) struct Resize {
     pub(crate) from: u32,
     pub(crate) to: u32,
     /// Whether the user asked for it with `--force`.
-    #[serde(default)]
     pub(crate) is_forced: bool,
 }
 

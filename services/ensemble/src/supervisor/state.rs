@@ -55,7 +55,6 @@ pub(crate) struct State {
     pub(crate) profiles: Vec<String>,
     pub(crate) host: Option<u32>,
     /// With `--host`, the services of the other hosts.
-    #[serde(default)]
     pub(crate) remote: Vec<RemoteService>,
     /// The files of `ensemble up`, which later commands use too.
     pub(crate) files: Files,

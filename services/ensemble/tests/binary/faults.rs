@@ -20,8 +20,7 @@ fn minority_of_a_partition_serves_nothing_until_it_is_healed() {
         let mut minority = status.lines().filter(|line| line.starts_with(['1', '2']));
         minority.all(|line| line.contains("candidate")).then_some(())
     });
-    // The old word for `pause` still works.
-    sandbox.succeed(&["fault", "freeze", "raft-3"]);
+    sandbox.succeed(&["fault", "pause", "raft-3"]);
     assert!(put("raft-4").is_none(), "two of five nodes have committed a write");
     // The majority blocks raft-1 too.
     sandbox.succeed(&["fault", "heal", "raft-1,raft-3"]);

@@ -40,9 +40,9 @@ fn output_for_scripts_has_raw_values_json_lines_and_exit_codes() {
     assert!(text(&long.stderr).contains("more than 1.5 MiB"), "{}", text(&long.stderr));
 
     sandbox.succeed(&["raft", "put", "--escaped", r"\xff\n", r"a\\b"]);
-    let table = sandbox.succeed(&["raft", "range", "--escaped", r"\xff"]);
+    let table = sandbox.succeed(&["raft", "list", "--escaped", r"\xff"]);
     assert!(table.contains(r"\xff\n  ") && table.contains(r"a\\b"), "{table}");
-    let lines = sandbox.succeed(&["raft", "range", "--json"]);
+    let lines = sandbox.succeed(&["raft", "list", "--json"]);
     let items = lines.lines().map(|line| serde_json::from_str(line).expect("JSON"));
     let items = items.collect::<Vec<Value>>();
     assert_eq!([&items[0]["key"], &items[1]["key_hex"]], ["all", "ff0a"]);
@@ -172,8 +172,8 @@ fn earlier_revision_is_read_until_it_is_compacted() {
     cluster.succeed(&txn);
     cluster.succeed(&["put", "k0", "stays"]);
     assert_eq!(cluster.json(&["delete", "k/", "--prefix"])[0]["deleted"], 100);
-    assert_eq!(cluster.json(&["range"]).len(), 1);
-    let keys = cluster.json(&["range", "--revision", "2", "--after", "k/09", "--limit", "80"]);
+    assert_eq!(cluster.json(&["list"]).len(), 1);
+    let keys = cluster.json(&["list", "--revision", "2", "--after", "k/09", "--limit", "80"]);
     let keys: Vec<_> = keys.iter().map(|item| item["key"].as_str().unwrap()).collect();
     assert_eq!(keys, (10..90).map(|number| format!("k/{number}")).collect::<Vec<_>>());
     assert_eq!(cluster.succeed(&["get", "k/00", "--revision", "3"]), "v");

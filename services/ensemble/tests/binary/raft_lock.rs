@@ -18,7 +18,7 @@ fn lock(cluster: &RaftCluster, ttl: &str, script: &str) -> Process {
 }
 
 fn wait_for_contenders(cluster: &RaftCluster, count: usize) {
-    eventually("contenders", || (cluster.json(&["range", "job/"]).len() == count).then_some(()));
+    eventually("contenders", || (cluster.json(&["list", "job/"]).len() == count).then_some(()));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn waiter_that_times_out_or_loses_its_key_runs_nothing() {
     wait_for_contenders(&cluster, 1);
     let mut waiter = lock(&cluster, LONG_TTL, "touch ran");
     wait_for_contenders(&cluster, 2);
-    let items = cluster.json(&["range", "job/"]);
+    let items = cluster.json(&["list", "job/"]);
     let last = items.iter().max_by_key(|item| item["create_revision"].as_i64()).unwrap();
     let key = format!("job/{:x}", last["lease"].as_i64().unwrap());
     cluster.succeed(&["delete", &key]);

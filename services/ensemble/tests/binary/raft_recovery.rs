@@ -40,7 +40,7 @@ fn backup_during_writes_is_restored_into_a_new_cluster_and_watchers_notice() {
     });
     let file = fs::metadata(cluster.sandbox.path().join("file")).unwrap();
     assert_eq!(file.permissions().mode() & 0o777, 0o600);
-    let expected = cluster.json(&["range", "--revision", &revision(&backup).to_string()]);
+    let expected = cluster.json(&["list", "--revision", &revision(&backup).to_string()]);
     assert_eq!((expected.len(), &backup["keys"]), (28, &28.into()));
 
     let last = revision(&cluster.json(&["put", "later", "x"])[0]);
@@ -52,7 +52,7 @@ fn backup_during_writes_is_restored_into_a_new_cluster_and_watchers_notice() {
     cluster.start_all();
     let restored = revision(&cluster.json(&["restore", "file"])[0]);
     assert!(restored > last, "{restored}");
-    assert_eq!(cluster.json(&["range"]), expected);
+    assert_eq!(cluster.json(&["list"]), expected);
     assert_eq!(cluster.json(&["lease", "show", &lease])[0]["keys"], 1);
     assert_eq!(watch.exit_code(), Some(1));
     assert!(cluster.wait_for_file("errors").contains("was compacted"));
@@ -60,7 +60,7 @@ fn backup_during_writes_is_restored_into_a_new_cluster_and_watchers_notice() {
     cluster.succeed(&["put", "new", "x"]);
     assert!(cluster.fail(&["restore", "file"], 1).contains("--replace"));
     assert!(revision(&cluster.json(&["restore", "file", "--replace"])[0]) > restored + 1);
-    assert_eq!(cluster.json(&["range"]), expected);
+    assert_eq!(cluster.json(&["list"]), expected);
 }
 
 #[test]

@@ -52,7 +52,6 @@ pub enum Message {
         /// The checksum of the sender's store.
         checksum: u64,
         /// Whether the sender has yet to catch up after its start.
-        #[serde(default)]
         is_catching_up: bool,
     },
     /// Anti-entropy, step 2: the checksums differ, or the receiver is catching up.
@@ -60,7 +59,6 @@ pub enum Message {
         /// All versions in the sender's store.
         versions: Vec<Version>,
         /// Whether the sender has yet to catch up after its start.
-        #[serde(default)]
         is_catching_up: bool,
     },
     /// Anti-entropy, step 3: resolves the difference in both directions.

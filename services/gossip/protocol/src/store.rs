@@ -30,7 +30,6 @@ pub struct Version {
     /// The low bits of the author's start time. A restarted node may use a timestamp again if
     /// another node's clock is ahead. If the versions were equal too, each member would keep the
     /// rumor that it got first, and anti-entropy would never see a difference.
-    #[serde(default)]
     pub boot: u32,
 }
 

@@ -50,7 +50,6 @@ enum Action {
     /// Show the members and their states, as one node sees them
     Members,
     /// Set a key in the replicated map
-    #[command(visible_alias = "set")]
     Put {
         /// The key, which must be 1 to 256 bytes long
         key: String,

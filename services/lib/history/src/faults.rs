@@ -27,7 +27,6 @@ pub enum FaultKind {
     /// Makes the disk of one process stop responding
     Stall,
     /// Pauses processes, which later continue as if no time had passed
-    #[cfg_attr(feature = "clap", value(alias = "freeze"))]
     Pause,
     /// Pauses a majority of the processes
     MajorityLoss,

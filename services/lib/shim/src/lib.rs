@@ -91,7 +91,6 @@ pub struct CommandExit {
     /// Why it could not be started, if it was not.
     pub failure: Option<String>,
     /// How many processes had left its process group, and were killed after it. Only Linux knows.
-    #[serde(default)]
     pub killed: usize,
 }
 

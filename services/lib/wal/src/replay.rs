@@ -91,11 +91,6 @@ impl Replay {
         self.watermark.replace(0).is_none_or(|watermark| self.frame_number < watermark)
     }
 
-    /// Accepts a log from before there were watermarks.
-    pub fn allow_missing_watermark(&mut self) {
-        self.watermark.get_or_insert(0);
-    }
-
     /// Truncates an incomplete frame, removes unneeded segments, and opens the log for writing.
     ///
     /// # Errors

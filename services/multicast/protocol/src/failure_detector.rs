@@ -72,7 +72,7 @@ impl Multicast {
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let heartbeat = Heartbeat {
                 sequence: self.heartbeats,
-                echo: Some(self.peers[&node].latest.sequence),
+                echo: self.peers[&node].latest.sequence,
                 crash_vector: self.crash_vector.clone(),
                 receives_from: receives_from.clone(),
                 view: self.view.id,

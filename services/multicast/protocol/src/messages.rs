@@ -124,7 +124,6 @@ pub struct Batch {
     /// The posts. They are shared, because a batch is sent to several members.
     pub posts: Arc<[Post]>,
     /// The members of the new view, if this announces one.
-    #[serde(default)]
     pub members: BTreeSet<NodeId>,
 }
 
@@ -262,10 +261,8 @@ pub struct Direct {
 pub struct Heartbeat {
     /// Increases with each heartbeat, so that the receiver can drop reordered ones.
     pub sequence: u64,
-    /// The `sequence` of the last heartbeat that the sender has received from the receiver. Nodes
-    /// of earlier builds don't send it.
-    #[serde(default)]
-    pub echo: Option<u64>,
+    /// The `sequence` of the last heartbeat that the sender has received from the receiver.
+    pub echo: u64,
     /// The latest known incarnations, including that of the sender.
     pub crash_vector: CrashVector,
     /// The nodes from which the sender receives heartbeats.

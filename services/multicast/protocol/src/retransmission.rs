@@ -56,9 +56,9 @@ impl Multicast {
 
     /// Records which of this node's heartbeats a member had received when it sent its latest
     /// acknowledgements.
-    pub(crate) fn on_echo(&mut self, member: NodeId, echo: Option<u64>) {
+    pub(crate) fn on_echo(&mut self, member: NodeId, echo: u64) {
         if let Some(peer) = self.peers.get_mut(&member) {
-            peer.probe.has_arrived = echo.is_none_or(|echo| peer.probe.sequence <= echo);
+            peer.probe.has_arrived = peer.probe.sequence <= echo;
         }
     }
 

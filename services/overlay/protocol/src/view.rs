@@ -31,8 +31,6 @@ pub struct View {
     /// Statistics since the start.
     pub totals: Totals,
     /// The neighbors by name, and whether each is considered alive; without heartbeats, all are.
-    /// Older processes send it under the alias.
-    #[serde(alias = "neighbours")]
     pub neighbors: Vec<(String, bool)>,
 }
 

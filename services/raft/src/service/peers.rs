@@ -63,8 +63,7 @@ pub(crate) enum Bootstrap {
 impl chassis::PlainSetting for Bootstrap {}
 
 /// What a node adds to its handshake.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Details {
     /// Empty for a node that has joined later.
     initial_members: BTreeSet<NodeId>,

@@ -33,9 +33,6 @@ pub(super) struct Meta {
     /// vote in its old cluster again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_lost_writes: bool,
-    /// False for a directory from an earlier version, whose log may have no watermark.
-    #[serde(default)]
-    pub(super) has_watermark: bool,
     pub(super) initial_members: BTreeSet<NodeId>,
     /// Identifies the cluster: see `service/founders.rs`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -58,7 +55,6 @@ impl Meta {
             recovered_identity: None,
             pending_recovery: None,
             has_lost_writes: false,
-            has_watermark: true,
             initial_members: owner.initial_members.clone(),
             founders: BTreeSet::new(),
             peers: BTreeMap::new(),

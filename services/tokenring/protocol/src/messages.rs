@@ -129,7 +129,6 @@ pub struct Token {
     pub requesters: BTreeMap<NodeId, Incarnation>,
     /// The nodes that have lost their turn because a holder could not reach them. If they ask
     /// again, they go first.
-    #[serde(default)]
     pub skipped: BTreeSet<NodeId>,
     /// The time since the last announcement, in microseconds.
     pub since_announce_us: u64,

@@ -148,7 +148,6 @@ pub enum Record {
 
 /// The state that observers see.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct View {
     /// The size of the file in bytes.
     pub size: u64,

@@ -323,7 +323,6 @@ fn setting_that_cannot_take_effect_is_an_error() {
         ("RAFT_HEARTBEAT", "did you mean RAFT_HEARTBEAT_MS?"),
         ("RAFT_DIRECTORY", "raft-1 and raft-2 each need their own value"),
         ("ENSEMBLE_TLS_DIR", "use --certs"),
-        ("CHASSIS_FAULTS", "now called ENSEMBLE_FAULTS"),
     ] {
         let error = configured("raft", &[(name, "1")]).err().expect(name).to_string();
         assert!(error.contains(expected), "{error}");

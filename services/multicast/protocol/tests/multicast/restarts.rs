@@ -31,7 +31,7 @@ fn crash_vector(incarnations: [u64; 3]) -> CrashVector {
 /// A heartbeat from a node in `view` that knows this incarnation of n1.
 fn heartbeat(sequence: u64, incarnation: u64, view: ViewId) -> Message {
     Message::Heartbeat(Heartbeat {
-        echo: None,
+        echo: 0,
         sequence,
         crash_vector: crash_vector([incarnation, 10, 10]),
         receives_from: BTreeSet::from(ALL),

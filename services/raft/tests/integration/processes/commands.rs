@@ -72,11 +72,11 @@ async fn keys_and_changes_are_listed_in_order() {
         client.send(put(format!("d/{number}"), vec![b'x'; 1 << 20])).await.unwrap();
     }
     for (command, expected) in [
-        ("range b/", &["b/1", "b/3"][..]),
-        ("range --limit 2", &["a", "b/1"]),
-        ("range b/ --after b/1 --stale", &["b/3"]),
-        ("range d/", &["d/0", "d/1", "d/2", "d/3", "d/4", "d/5"]),
-        ("range e", &[]),
+        ("list b/", &["b/1", "b/3"][..]),
+        ("list --limit 2", &["a", "b/1"]),
+        ("list b/ --after b/1 --stale", &["b/3"]),
+        ("list d/", &["d/0", "d/1", "d/2", "d/3", "d/4", "d/5"]),
+        ("list e", &[]),
     ] {
         let pages = shell.succeed(command).await.json;
         let items = pages.iter().flat_map(|page| page.as_array().expect("a list"));

@@ -85,15 +85,12 @@ pub(super) enum Keys {
         new: String,
     },
     /// List keys in order, all at one revision
-    #[command(
-        visible_alias = "range",
-        after_help = "Examples:
+    #[command(after_help = "Examples:
   ensemble raft list
   ensemble raft list users/ --limit 10
   ensemble raft list users/ --after users/carol --json
 
-Long values are shortened, except with --json."
-    )]
+Long values are shortened, except with --json.")]
     List {
         /// List only keys with this prefix [default: all keys]
         #[arg(default_value = "", hide_default_value = true)]
@@ -140,7 +137,7 @@ pub(super) struct ConditionFlags {
     #[arg(long)]
     if_absent: bool,
     /// Only if the key was last set at this revision (its mod_revision)
-    #[arg(long, alias = "if-version", value_name = "REVISION", value_parser = revision)]
+    #[arg(long, value_name = "REVISION", value_parser = revision)]
     if_revision: Option<i64>,
     /// Only if the key has this value
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
