@@ -1,5 +1,5 @@
-"""Runs the replicated systems across a real 2 Mbit/s link, with their default settings and their
-largest messages. A full link drops packets and stalls TCP, which the simulator doesn't model."""
+"""Runs the replicated systems across real slow links with their largest messages. A full link drops
+packets and stalls TCP, which the simulator doesn't model."""
 
 import concurrent.futures
 import json
@@ -23,13 +23,15 @@ MEMBERS = ",".join(f"{node}={address}" for node, address in ADDRESSES.items())
 class Cluster:
     """Five nodes on both sides of the link."""
 
-    def __init__(self, directory: pathlib.Path):
+    def __init__(self, directory: pathlib.Path, settings: dict[str, str]):
         self.directory = directory
+        self.settings = settings
         self.processes: list[programs.Process] = []
 
     def start(self, role: str, node: int, **settings: str) -> None:
         command = ["ip", "netns", "exec", SIDES[node], cli.build(), "role", role]
-        process = programs.Process(self.directory / f"{node}.log", *command, **settings)
+        log = self.directory / f"{node}.log"
+        process = programs.Process(log, *command, **settings, **self.settings)
         process.start()
         self.processes.append(process)
 
@@ -50,10 +52,19 @@ def sent_bytes() -> int:
     return device["stats64"]["tx"]["bytes"] + device["stats64"]["rx"]["bytes"]
 
 
-@pytest.fixture(params=[0.002, 0.200], ids=["short", "long"])
+# The bandwidth in Mbit/s, the round trip in seconds, and the settings that docs/running.md gives.
+LINKS = {
+    "short": (10, 0.002, {}),
+    "long": (10, 0.200, {}),
+    "narrow": (2, 0.200, {"ENSEMBLE_LINK_MARGIN_MS": "5000"}),
+}
+
+
+@pytest.fixture(params=LINKS)
 def nodes(request, tmp_path):
-    with link.connect(HOSTS, megabits=2, round_trip=request.param):
-        cluster = Cluster(tmp_path)
+    megabits, round_trip, settings = LINKS[request.param]
+    with link.connect(HOSTS, megabits=megabits, round_trip=round_trip):
+        cluster = Cluster(tmp_path, settings)
         yield cluster
         for process in cluster.processes:
             process.kill()

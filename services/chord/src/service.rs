@@ -25,10 +25,11 @@ use chassis::{
     Shutdown, advice,
 };
 use chord_protocol::{
-    Change, Chord, Event, Interval, Message, Mode, Neighbors, Notification, OperationError,
-    OperationResult, Peer, Record, Request, View,
+    Change, Chord, Event, Handicap, Interval, Message, Mode, Neighbors, Notification,
+    OperationError, OperationResult, Peer, Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
+use protocol::links::RECOVERY_PERIOD;
 use protocol::{Input, NodeId};
 use tokio::sync::watch as signal;
 use tonic::Status;
@@ -161,6 +162,10 @@ impl Service {
                      that they can create one; {start}"
                 ),
             },
+            "aside" => format!(
+                "has given up its ids because its links are slow or lossy, or because it keeps \
+                 restarting; it returns once it has been healthy for {RECOVERY_PERIOD:?}"
+            ),
             "member" if self.0.node.is_textbook && view.ready.is_none() => format!(
                 "waits for stabilization to give it a predecessor and its keys, which takes a few \
                  rounds; if a node has crashed, {start}"
@@ -284,6 +289,13 @@ impl Service {
             Event::Successor(peer) => format!("now has successor {}", describe(peer)),
             Event::Suspected(peer) => format!("suspects {}", describe(peer)),
             Event::SuspicionCleared(peer) => format!("no longer suspects {}", describe(peer)),
+            Event::SteppedAside(Handicap::BadLinks) => {
+                "gives up its ids, because its links are slow or lose messages".to_owned()
+            }
+            Event::SteppedAside(Handicap::CrashLoop) => {
+                "gives up its ids, because it keeps stopping soon after it starts".to_owned()
+            }
+            Event::Returned => "takes its ids back".to_owned(),
             Event::Elected { interval: Interval { after, to }, term, group } => {
                 let size = group.len();
                 format!("serves ids ({after}, {to}] in term {term}, in a group of {size}")
@@ -343,7 +355,12 @@ impl EffectHandler<Chord> for Service {
             Notification::Left => {
                 self.0.left.send_replace(true);
             }
-            Notification::Event(event) => self.publish_event(&event),
+            Notification::Event(event) => {
+                if matches!(event, Event::SteppedAside(_)) {
+                    self.0.ready.send_replace(false);
+                }
+                self.publish_event(&event);
+            }
         }
     }
 
@@ -367,10 +384,11 @@ impl EffectHandler<Chord> for Service {
         Ok(())
     }
 
-    fn send(&mut self, _: NodeId, message: Message, spans: HopSpans) {
-        // A message names the address of its receiver.
-        self.0.peers.add(transport_peer(&message.to));
-        if !self.0.peers.send(message.to.node(), &message, &spans) {
+    fn send(&mut self, to: NodeId, message: Message, spans: HopSpans) {
+        // A message names the addresses of its receiver and its relays.
+        let relay = message.relays.last().filter(|relay| relay.node() == to);
+        self.0.peers.add(transport_peer(relay.unwrap_or(&message.to)));
+        if !self.0.peers.send(to, &message, &spans) {
             self.0.metrics.count_dropped();
         }
     }

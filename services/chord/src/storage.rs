@@ -163,6 +163,7 @@ mod tests {
     fn state(identity: u64) -> Record {
         let me = Peer { id: Id(1), address: "x".repeat(80_000).into() };
         let membership = Membership {
+            short_runs: 0,
             identity,
             ring: 1,
             bits: 5,

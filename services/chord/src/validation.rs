@@ -6,8 +6,8 @@
 use chord_protocol::{
     Action, Assignment, Body, Content, EXCLUDED_LIMIT, Fingerprint, Group, HOPS_LIMIT, Hop,
     ITEMS_BYTES, Id, Interval, Item, KEY_LIMIT, Key, Message, NodeInfo, Operation, Outcome,
-    PAGE_KEYS, Page, Peer, PeerRequest, PeerResponse, REPLICAS_LIMIT, Reason, Rejection,
-    SUCCESSORS_LIMIT, Step, VALUE_LIMIT, Value, Version,
+    PAGE_KEYS, Page, Peer, PeerRequest, PeerResponse, RELAYS_LIMIT, REPLICAS_LIMIT, Reason,
+    Rejection, SUCCESSORS_LIMIT, Step, VALUE_LIMIT, Value, Version,
 };
 use protocol::NodeId;
 
@@ -45,8 +45,15 @@ fn value(value: &Value) -> Validation {
 impl RingConfig {
     /// Checks a message that has arrived on the link from the node `from`.
     pub(crate) fn check(&self, from: NodeId, message: &Message) -> Validation {
-        ensure(message.from.node() == from, "the sender does not match the link")?;
+        let is_on_link = |peer: &Peer| peer.node() == from;
+        let is_relayed = message.relays.iter().any(is_on_link);
+        ensure(is_relayed || is_on_link(&message.from), "the sender does not match the link")?;
         self.peer(&message.from)?;
+        each(&message.relays, RELAYS_LIMIT, |relay| self.peer(relay))?;
+        // A relay connects to the receiver's address.
+        if !message.relays.is_empty() {
+            self.peer(&message.to)?;
+        }
         match &message.body {
             Body::Request { request, .. } => self.request(request),
             Body::Response { response, .. } => self.response(response),

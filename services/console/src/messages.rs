@@ -86,6 +86,9 @@ pub(crate) struct ActiveFaults {
     /// The bandwidth of its links, in kilobits per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bandwidth: Option<u32>,
+    /// The final delay of its links in each direction, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) slow: Option<u32>,
     /// Whether its disk is stalled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stalled: bool,
@@ -110,6 +113,7 @@ impl ActiveFaults {
             Injection::Bandwidth { kilobits_per_second } => {
                 self.bandwidth = Some(*kilobits_per_second)
             }
+            Injection::Slow { delay_ms, .. } => self.slow = Some(*delay_ms),
             Injection::Stall { .. } => self.stalled = true,
         }
     }

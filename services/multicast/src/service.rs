@@ -167,8 +167,8 @@ impl Service {
             Phase::Member => Ok(()),
             Phase::Joining => Err(Status::unavailable("the node has not joined the group yet")),
             Phase::NoQuorum => Err(Status::unavailable(
-                "the node cannot reach a majority of the nodes, so it has stopped delivering \
-                 messages",
+                "the node cannot reach a majority of the nodes, or is too slow for them, so it has \
+                 stopped delivering messages",
             )),
         }
     }
@@ -367,7 +367,8 @@ impl EffectHandler<Multicast> for Service {
                     Phase::Joining => "waits for a view that includes it",
                     Phase::Member => "is a member",
                     Phase::NoQuorum => {
-                        "cannot reach a majority of the nodes, so it has stopped delivering"
+                        "cannot reach a majority of the nodes, or is too slow for them, so it has \
+                         stopped delivering"
                     }
                 });
                 phase.send_replace(new);

@@ -284,7 +284,7 @@ impl EffectHandler<Overlay> for Service {
             return false;
         }
         // After a restart, a neighbor's first heartbeat says that it hasn't heard this process yet.
-        let is_one_way = matches!(message, Message::Heartbeat { two_way: false, .. });
+        let is_one_way = matches!(message, Message::Heartbeat { two_way: false });
         if !is_one_way && !self.connections.contains_key(&from) {
             self.report_connected(from);
         }

@@ -34,6 +34,7 @@ const LEASES_MS: std::ops::RangeInclusive<u32> = 100..=3_600_000;
 const MAX_RENEWAL_WAIT_MS: u32 = 600_000;
 /// How often a node in Le Lann's ring checks its link to the next node.
 const LINK_INTERVAL: Duration = Duration::from_millis(200);
+const SLOW_LINKS: &str = "rejects clients, because its links are much slower than the other nodes'";
 
 /// Which algorithm a node runs, and what only that one needs.
 pub(crate) enum Mode {
@@ -65,6 +66,8 @@ struct Shared {
     /// Whether each node was reported as unreachable. The protocol also suspects a node that has
     /// not started yet, but such a node has no entry.
     is_lost: Mutex<BTreeMap<NodeId, bool>>,
+    /// Whether this node's slow links are the reason why it is not ready.
+    is_slow: AtomicBool,
     is_stopping: AtomicBool,
 }
 
@@ -89,6 +92,7 @@ impl Service {
             ended: watch::Sender::default(),
             renewed: AtomicU64::default(),
             is_lost: Mutex::default(),
+            is_slow: AtomicBool::default(),
             is_stopping: AtomicBool::default(),
         }))
     }
@@ -104,6 +108,9 @@ impl Service {
     fn waiting(&self) -> Option<String> {
         if *self.0.is_ready.borrow() {
             return None;
+        }
+        if self.0.is_slow.load(Ordering::Relaxed) {
+            return Some(SLOW_LINKS.into());
         }
         let missing = match &self.0.mode {
             Mode::Textbook(next) => &format!("its next machine, {}", next.name),
@@ -207,7 +214,7 @@ impl Service {
             }
             Error::Stopping => Status::unavailable("this node is stopping; try another"),
             Error::NoMajority => {
-                let message = "this node cannot reach a majority of the ring";
+                let message = "this node cannot reach a majority of the ring in time";
                 status_with_reason(DOMAIN, Code::Unavailable, NO_MAJORITY, message, [])
             }
             Error::CannotTry => precondition_failed(
@@ -245,9 +252,15 @@ impl EffectHandler<TokenRing> for Service {
             }
             Notification::Membership(membership) => self.set_added(membership.added),
             Notification::Ready(is_ready) => {
+                self.0.is_slow.store(false, Ordering::Relaxed);
                 self.0.is_ready.send_replace(is_ready);
                 let what = if is_ready { "can" } else { "cannot" };
                 format!("{what} reach a majority")
+            }
+            Notification::TooSlow => {
+                self.0.is_slow.store(true, Ordering::Relaxed);
+                self.0.is_ready.send_replace(false);
+                SLOW_LINKS.to_owned()
             }
             Notification::Event(Event::Expired(fencing_token)) => {
                 format!("destroyed token {fencing_token:?}: no majority confirms it")
@@ -267,7 +280,7 @@ impl EffectHandler<TokenRing> for Service {
             Notification::Event(Event::Suspected(node)) if !self.set_lost(node, true) => return,
             Notification::Event(Event::Recovered(node)) if !self.set_lost(node, false) => return,
             Notification::Event(Event::Suspected(node)) => {
-                format!("cannot reach {}", self.name(node))
+                format!("cannot reach {} in time", self.name(node))
             }
             Notification::Event(Event::Recovered(node)) => {
                 format!("can reach {} again", self.name(node))

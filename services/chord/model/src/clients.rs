@@ -13,15 +13,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chord_protocol::{Action, Id, IdSpace, Key, Operation, OperationError, Outcome, Value};
+use chord_protocol::{
+    Action, Id, IdSpace, Key, Notification, Operation, OperationError, Outcome, Value,
+};
 use history::linearizability;
 use protocol::{NodeId, RequestId};
-use simulator::{Call, Violation, list};
+use simulator::{Call, Run, Stop, Violation, list};
 
 use crate::invariants::{LINEARIZABILITY, NO_LOST_KEYS, NO_STALE_READS};
 use crate::labels::{describe_key, describe_outcome, text};
+use crate::{ChordModel, key_id};
 
 /// A key's history is checked after each of its operations, so it has to stay short.
 const OPERATIONS_LIMIT: usize = 1_000;
@@ -34,6 +38,8 @@ pub(crate) struct Clients {
     padding_bytes: usize,
     /// Counts the beginnings and ends of operations.
     time: u64,
+    /// The number of saves that have succeeded during the command `progress`.
+    served: u64,
     /// The key of each operation, except `locate` and `list`.
     keys: BTreeMap<RequestId, (Id, Key)>,
     /// The operations on each key, without those that certainly had no effect.
@@ -100,6 +106,7 @@ impl Clients {
             padding,
             padding_bytes: 0,
             time: 0,
+            served: 0,
             keys: BTreeMap::new(),
             histories: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -218,6 +225,28 @@ impl Clients {
             format!("No order of the operations on key {name} explains {}", list(responses));
         Err(Violation { related, ..LINEARIZABILITY.violated(reason) })
     }
+}
+
+/// Saves a key at the id of a random node, which may be a faulty one. The key stays the same until
+/// its save succeeds, so that a retry can't avoid an unavailable owner.
+pub(crate) fn serve(
+    run: &mut Run<ChordModel>,
+    node: NodeId,
+    deadline: Duration,
+) -> Result<bool, Stop> {
+    run.model_mut().checker.healthy.insert(node);
+    let name = format!("p{}", run.model().clients.served);
+    let owners = run.cluster().members();
+    let Id(hash) = key_id(name.as_bytes(), IdSpace::new(32));
+    let owner = owners[hash as usize % owners.len()];
+    let request = run.request(node, &format!("save {name}@{} x", owner.0))?;
+    let result = run.wait_for(deadline, |_, notification| {
+        let Notification::Completed(id, result) = notification else { return None };
+        (*id == request).then_some(result.is_ok())
+    })?;
+    let is_served = result == Some(true);
+    run.model_mut().clients.served += u64::from(is_served);
+    Ok(is_served)
 }
 
 /// Explains the most common violation: a find that contradicts the last acknowledged write.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chord_protocol::{Chord, Event, Id, IdSpace, Interval, Notification};
+use chord_protocol::{Chord, Event, Id, IdSpace, Interval, Notification, Peer};
 use protocol::{NodeId, Protocol as _};
 use simulator::{
     EventCounts, Invariant, Observation, Run, Setup, Simulator, Stop, Violation, require,
@@ -39,8 +39,15 @@ const SAFE_ELECTIONS: Invariant = Invariant::new(
      r copies. This is checked only with check_elections=1, so that you can see a bug's effects.",
 );
 
-pub(crate) const ALL: &[Invariant] =
-    &[NO_LOST_KEYS, NO_STALE_READS, LINEARIZABILITY, SAFE_ELECTIONS, ONE_RING, RECOVERY];
+pub(crate) const ALL: &[Invariant] = &[
+    NO_LOST_KEYS,
+    NO_STALE_READS,
+    LINEARIZABILITY,
+    SAFE_ELECTIONS,
+    ONE_RING,
+    RECOVERY,
+    Invariant::PROGRESS,
+];
 
 /// The number of maintenance rounds that recovery may take.
 pub(crate) const RECOVERY_ROUNDS: u32 = 250;
@@ -58,6 +65,8 @@ const TOO_MUCH_DRIFT: &str =
     "Chord's leases assume that no clock drifts by more than 5%, but this run allows more drift";
 const EARLY_DEPARTURE: &str =
     "Chord assumes that nodes leave only a stable ring, but a node left while it was changing";
+const FAULTY_GROUP: &str = "Chord assumes that a majority of each group is healthy, but a group \
+    in this run shrank until its faulty nodes were needed";
 const SLOW_LINK: &str = "Chord assumes that responses arrive before the request timeout, but a \
     link in this run is too slow for that";
 
@@ -77,6 +86,10 @@ pub(crate) struct Checker {
     is_merging: bool,
     /// The nodes that were told to leave, and whether they have finished.
     leaving: BTreeMap<NodeId, bool>,
+    /// The nodes that the command `progress` has sent requests to.
+    pub(crate) healthy: BTreeSet<NodeId>,
+    /// The group of each owner's last election, unless a later one has taken over its id.
+    groups: BTreeMap<Id, Vec<Peer>>,
     /// The interval, the term and the event of each election.
     elections: Vec<(Interval, u64, usize)>,
     /// The successors of each member when the ring was last checked.
@@ -121,6 +134,8 @@ impl Checker {
             has_early_departure: false,
             is_merging: false,
             leaving: BTreeMap::new(),
+            healthy: BTreeSet::new(),
+            groups: BTreeMap::new(),
             elections: Vec::new(),
             successors: BTreeMap::new(),
             has_ring_changed: false,
@@ -139,8 +154,19 @@ impl Checker {
             ONE_RING if self.has_early_departure => Some(EARLY_DEPARTURE),
             ONE_RING => self.crashes.excess.or(has_slow_link.then_some(SLOW_LINK)),
             RECOVERY => self.data_loss().or(has_slow_link.then_some(SLOW_LINK)),
+            Invariant::PROGRESS => self.has_faulty_group(cluster).then_some(FAULTY_GROUP),
             _ => None,
         }
+    }
+
+    /// A single slow node is no excuse, because the guarantee covers it in any group.
+    fn has_faulty_group(&self, cluster: &Simulator<Chord>) -> bool {
+        let faulty = cluster.members().len() - self.healthy.len();
+        let lacks_majority = |group: &Vec<Peer>| {
+            let healthy = group.iter().filter(|peer| self.healthy.contains(&peer.node()));
+            healthy.count() <= group.len() / 2
+        };
+        (1 < faulty || cluster.slowest_link().is_none()) && self.groups.values().any(lacks_majority)
     }
 
     /// The broken assumption that may have destroyed the only copies of some keys.
@@ -229,10 +255,12 @@ impl Checker {
                     self.lost_state = self.lost_state.or(self.data_loss());
                 }
                 Notification::Event(Event::Resumed) => self.is_merging = true,
-                Notification::Event(Event::Elected { interval, term, group })
-                    if self.checks_elections =>
-                {
-                    self.check_election(step, *interval, *term, group.len())?;
+                Notification::Event(Event::Elected { interval, term, group }) => {
+                    self.groups.retain(|owner, _| !interval.contains(*owner, self.id_space));
+                    self.groups.insert(interval.to, group.clone());
+                    if self.checks_elections {
+                        self.check_election(step, *interval, *term, group.len())?;
+                    }
                 }
                 Notification::Completed(..)
                 | Notification::Joined(_)

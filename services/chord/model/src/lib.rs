@@ -30,9 +30,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use chord_protocol::PeerRequest::{Execute, HandOver, Replicate};
+use chord_protocol::PeerResponse::{Executed, Keys, Reconciled};
 use chord_protocol::{
-    Additions, Chord, Config, Id, IdSpace, Message, Mode, Notification, Peer, Record, Request,
-    Timer, Totals, VALUE_LIMIT, View,
+    Action, Additions, Body, Chord, Config, Id, IdSpace, Item, Message, Mode, Notification,
+    Operation, Outcome, Peer, Record, Request, Timer, Totals, VALUE_LIMIT, View,
 };
 use protocol::{NodeId, Protocol as _};
 use rand::SeedableRng as _;
@@ -57,6 +59,8 @@ simulator::export_to_webassembly!(SIMULATION);
 /// The number of rounds to run after the last join, so that every node refreshes all its fingers.
 const WARM_UP_ROUNDS: u32 = 8;
 const MEMORY_BYTES: u64 = 256 << 20;
+/// The approximate size of a message without its keys and values.
+const HEADER_BYTES: usize = 300;
 
 /// One run of a ring and its clients.
 pub struct ChordModel {
@@ -295,6 +299,10 @@ impl Model for ChordModel {
         invariants::recover(run)
     }
 
+    fn serve(run: &mut Run<Self>, node: NodeId, deadline: Duration) -> Result<bool, Stop> {
+        clients::serve(run, node, deadline)
+    }
+
     fn broken_assumption(run: &Run<Self>, invariant: Invariant) -> Option<String> {
         run.model().checker.broken_assumption(invariant, run.cluster()).map(str::to_owned)
     }
@@ -305,6 +313,10 @@ impl Model for ChordModel {
 
     fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
         exercises::act(run, words)
+    }
+
+    fn size(message: &Message) -> usize {
+        HEADER_BYTES + payload_bytes(&message.body)
     }
 
     fn state(chord: &Chord) -> State {
@@ -356,6 +368,30 @@ fn additions(setup: &Setup) -> Additions {
         fast_fingers: setup.is_on("fast_fingers"),
         member_count: setup.is_on("member_count"),
         replication: setup.is_on("replication"),
+    }
+}
+
+/// The size of the values in a message.
+fn payload_bytes(body: &Body) -> usize {
+    match body {
+        Body::Request { request: Replicate(_, items) | HandOver(items), .. }
+        | Body::Response {
+            response: Reconciled { newer_items: items, .. } | Keys(Some(items)),
+            ..
+        } => items.iter().map(Item::bytes).sum(),
+        Body::Request { request: Execute { operation: Operation { action, .. }, .. }, .. } => {
+            match action {
+                Action::Save(value) | Action::Overwrite(value) => value.len(),
+                Action::Locate | Action::Find | Action::Remove | Action::List { .. } => 0,
+            }
+        }
+        Body::Response { response: Executed(Outcome::Found(value)), .. }
+        | Body::Routed { outcome: Outcome::Found(value), .. } => value.len(),
+        Body::Request { .. }
+        | Body::Response { .. }
+        | Body::Route(_)
+        | Body::Routed { .. }
+        | Body::Count(_) => 0,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chord_protocol::{Event, Notification, OperationError, Outcome, VALUE_LIMIT};
+use chord_protocol::{Event, Handicap, Notification, OperationError, Outcome, VALUE_LIMIT};
 use protocol::{NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -79,7 +79,7 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
     // Nodes are paused for longer than the timeout.
     RandomTest {
         name: "paused",
-        seeds: 90,
+        seeds: 140,
         setup: |random| setup(random, "tombstone=5400"),
         generate: |test| {
             Workload { nemesis: pauses(FaultRate::ms(400, 600)), ..Workload::draw(test) }.run(test)
@@ -201,6 +201,13 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
         },
         covers: &[("saved", OFTEN), ("no quorum", OFTEN), ("not one ring", OFTEN)],
     },
+    RandomTest {
+        name: "liveness",
+        seeds: 120,
+        setup: liveness_setup,
+        generate: liveness,
+        covers: &[("saved", OFTEN), ("bad links", OFTEN), ("crash loop", 3)],
+    },
 ];
 
 /// The name under which `covers` counts a notification.
@@ -224,6 +231,8 @@ pub(crate) fn event_name(notification: &Notification) -> Option<&'static str> {
         Notification::Event(Event::Elected { .. }) => "elected",
         Notification::Event(Event::Suspected(_)) => "suspected",
         Notification::Event(Event::SuspicionCleared(_)) => "cleared",
+        Notification::Event(Event::SteppedAside(Handicap::BadLinks)) => "bad links",
+        Notification::Event(Event::SteppedAside(Handicap::CrashLoop)) => "crash loop",
         Notification::Event(Event::Counted(_)) => "counted",
         Notification::Completed(..) | Notification::Event(_) | Notification::Ready => return None,
     })
@@ -251,6 +260,33 @@ fn single_copy_setup(random: &mut StdRng) -> String {
         "{additions} replication=0 nodes={nodes} pool=9 random_bits=6 stabilize=100 latency=1 \
          jitter=900"
     )
+}
+
+/// The settings of a real ring. In a larger one, a minority of the nodes could outvote a group.
+fn liveness_setup(random: &mut StdRng) -> String {
+    let nodes = random.random_range(5..=6);
+    let latency = one_of(random, &[1, 1, 5, 20, 40]);
+    let bandwidth = one_of(random, &[0, 0, 10, 100]);
+    let recursive = random.random_range(0..=1);
+    format!(
+        "nodes={nodes} replicas=3 random_bits=16 recursive={recursive} latency={latency} \
+         jitter=20 bandwidth={bandwidth} padding=2000 hints=50 check_elections=1"
+    )
+}
+
+/// The lasting faults begin once all groups are complete again. A group that has shrunk around a
+/// partition may consist mostly of the nodes that fail next.
+fn liveness(test: &mut Test) -> Result<(), Stop> {
+    test.set_nemesis(Nemesis::HARSH);
+    for number in 0..30 {
+        request(test, number)?;
+        test.run_for(50 * TICK)?;
+    }
+    // The recovery switches to a network of its own.
+    let latency = test.setup().number("latency");
+    test.recover()?;
+    test.execute(&format!("network latency={latency} jitter=20 hints=50"))?;
+    test.check_progress()
 }
 
 /// Without replication, no key is lost while nodes join and leave one at a time.

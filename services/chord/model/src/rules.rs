@@ -96,6 +96,19 @@ pub(crate) const BACK_OFF: Rule = rule!(
     "let backoff ="
 );
 
+// Bad nodes and links.
+pub(crate) const STEP_ASIDE: Rule = rule!(
+    "A node that has bad links or keeps crashing gives up its ids until it has recovered",
+    "protocol/src/ring/stepping_aside.rs",
+    check_own_health,
+    "if self.aside.handicap != handicap"
+);
+pub(crate) const RELAY: Rule = rule!(
+    "Two nodes without a working link send their messages through a third (Alfatafta et al., 2020)",
+    "protocol/src/ring/detours.rs",
+    relay
+);
+
 // Joins and stabilization.
 pub(crate) const CREATE: Rule = rule!(
     "The first node creates a ring, and is its own successor (create, section IV-E.1)",

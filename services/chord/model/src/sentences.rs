@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chord_protocol::{
-    Action, Additions, Body, Chord, Event, Hop, Interval, Item, Message, Notification,
+    Action, Additions, Body, Chord, Event, Handicap, Hop, Interval, Item, Message, Notification,
     OperationError, OperationResult, Outcome, Peer, PeerRequest, PeerResponse, Reason, Timer, View,
 };
 use protocol::{Effect, NodeId, RequestId};
@@ -42,6 +42,13 @@ impl Narrator {
             | Trigger::Synced
             | Trigger::Timeout(_) => (),
         }
+        if let Trigger::Message(_, Message { from, to, .. }) = step.trigger
+            && to.node() != step.node
+        {
+            let text =
+                format!("{} relays a message from {} to {}", step.node, name(from), name(to));
+            return Sentence::routine(text, rules::RELAY);
+        }
         let mut clauses = Vec::from_iter(input(step));
         clauses.extend(step.effects.iter().filter_map(|effect| self.effect(step, effect)));
         clauses.extend(changed_fingers(step));
@@ -61,7 +68,7 @@ impl Narrator {
 
     fn effect(&mut self, step: &Step<'_>, effect: &Effect<Chord>) -> Option<Sentence> {
         match effect {
-            Effect::Send(to, message) => self.sent(step, *to, &message.body),
+            Effect::Send(_, message) => self.sent(step, message.to.node(), &message.body),
             Effect::Notify(Notification::Event(event)) => self.event(step, event),
             Effect::Notify(Notification::Completed(_, result)) => Some(completed(step, result)),
             Effect::Notify(Notification::Left) => {
@@ -138,6 +145,13 @@ impl Narrator {
             Event::SuspicionCleared(peer) => {
                 Sentence::routine(format!("trusts {} again", name(peer)), rules::TRUST)
             }
+            Event::SteppedAside(Handicap::BadLinks) => {
+                Sentence::new("steps aside because its links are slow or lossy", rules::STEP_ASIDE)
+            }
+            Event::SteppedAside(Handicap::CrashLoop) => {
+                Sentence::new("steps aside because it keeps crashing", rules::STEP_ASIDE)
+            }
+            Event::Returned => Sentence::new("is a member again", rules::STEP_ASIDE),
             Event::Elected { interval, group, .. } => {
                 let is_routine = self.intervals.insert(step.node, *interval) == Some(*interval);
                 let ids = if interval.after == interval.to {
@@ -171,7 +185,7 @@ fn input(step: &Step<'_>) -> Option<Sentence> {
         Trigger::Start => Sentence::new("starts", rules::JOIN),
         Trigger::Restart if additions(step).replication => Sentence::new("restarts", rules::JOIN),
         Trigger::Restart => Sentence::new("restarts without its keys", rules::JOIN),
-        Trigger::Message(from, message) => return received(step, *from, message),
+        Trigger::Message(_, message) => return received(step, message.from.node(), message),
         Trigger::Synced => Sentence::routine("syncs its disk", rules::SYNC),
         Trigger::Unreachable(peer) => {
             Sentence::routine(format!("cannot reach {peer}"), rules::TIMEOUT)
@@ -412,12 +426,12 @@ fn successor_rule(step: &Step<'_>, successor: &Peer) -> Rule {
     if hears_of_departure(step) {
         return rules::NEIGHBOR_LEAVES;
     }
-    let Trigger::Message(from, Message { body: Body::Response { response, .. }, .. }) =
+    let Trigger::Message(_, Message { from, body: Body::Response { response, .. }, .. }) =
         step.trigger
     else {
         return if has_timed_out(step) { rules::LIST } else { rules::FINISH_STABILIZE };
     };
-    if *from == successor.node() {
+    if from == successor {
         return rules::NEW_SUCCESSOR;
     }
     let has_restarted = matches!(response, PeerResponse::Info(info) if !info.member);

@@ -6,7 +6,7 @@
 use std::fmt::{self, Debug};
 use std::time::Duration;
 
-use protocol::{Effect, Input, Outbox, Protocol};
+use protocol::{Effect, Input, LinkReport, Outbox, Protocol};
 use rand::rngs::StdRng;
 
 use crate::operations::Operations;
@@ -24,7 +24,7 @@ pub struct Chord {
     ring: RingHandle,
     storage: Box<dyn Storage>,
     operations: Operations,
-    /// Whether it has sent [`Notification::Ready`].
+    /// Whether it has sent [`Notification::Ready`], and has not stepped aside since.
     was_ready: bool,
     /// The ring's effects that are currently being handled. It is empty between steps.
     batch: Outbox<Ring>,
@@ -152,6 +152,7 @@ impl Chord {
                 self.storage.serve(caller, attempt, operation, ring);
             }
             Upcall::Created => self.storage.on_created(ring),
+            Upcall::MembershipChanged => self.storage.on_joined(ring),
             Upcall::OtherRing => self.storage.on_other_ring(),
             Upcall::Round => self.storage.on_round(ring),
             Upcall::Found(lookup, found) => self.storage.on_found(lookup, found, ring),
@@ -178,7 +179,7 @@ impl Protocol for Chord {
     type Record = Record;
     type View = View;
 
-    const USES_LINK_MARGIN: bool = true;
+    const USES_HINTS: bool = true;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         let ring = &mut self.ring;
@@ -205,6 +206,7 @@ impl Protocol for Chord {
         self.flush(out);
         self.storage.follow_neighbors(&mut self.ring);
         self.flush(out);
+        self.was_ready &= !self.ring.is_aside();
         if !self.was_ready && self.storage.has_all_keys(&self.ring) {
             self.was_ready = true;
             out.notify(Notification::Ready);
@@ -216,8 +218,13 @@ impl Protocol for Chord {
         }
     }
 
-    fn set_link_margin(&mut self, margin: Duration) {
-        self.ring.set_link_margin(margin);
+    fn set_links(&mut self, report: &LinkReport) {
+        self.ring.set_links(report);
+    }
+
+    /// A write finds its owner, reads the owner's time, is sent there, and is replicated.
+    fn round_trips_per_request(&self) -> u32 {
+        4
     }
 
     fn view(&self) -> View {

@@ -34,7 +34,7 @@ pub enum Notification {
     Completed(RequestId, Result<OperationResult, OperationError>),
     /// The node has become a member.
     Joined(Neighbors),
-    /// The node has received the keys of all its groups for the first time.
+    /// The node has received the keys of all its groups, after it has joined or returned.
     Ready,
     /// The node may exit now. Follows [`Request::Leave`] or [`Request::Stop`] once.
     Left,
@@ -69,7 +69,7 @@ pub enum OperationError {
     Busy,
     /// Not executed: the responsible nodes have no space.
     Full,
-    /// Not executed: this node is joining or leaving.
+    /// Not executed: this node is joining or leaving, or has stepped aside.
     NotReady,
     /// Not executed: too few of the nodes that have the key respond.
     NoQuorum,
@@ -94,6 +94,10 @@ pub enum Event {
     Suspected(Peer),
     /// A suspected node responded again.
     SuspicionCleared(Peer),
+    /// The node gives up its ids for now.
+    SteppedAside(Handicap),
+    /// The node is a member again after it had stepped aside.
+    Returned,
     /// The node has won an election, and serves its interval.
     Elected {
         /// The interval.
@@ -111,6 +115,15 @@ pub enum Event {
     /// The node is taking over this interval after an operator has given up on a quorum of its
     /// group. Any write that only those nodes had is lost.
     KeysMayBeLost(Interval),
+}
+
+/// Why a node steps aside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handicap {
+    /// Its links are much slower than the other nodes', or lose many more messages.
+    BadLinks,
+    /// It keeps stopping soon after it starts.
+    CrashLoop,
 }
 
 /// A node's timers.

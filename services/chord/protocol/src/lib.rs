@@ -7,6 +7,8 @@
 //! | `ring/calls`, `ring/lookup` | the paper's remote calls and lookups, as messages |
 //! | `ring/bootstrap`, `ring/leave` | choosing between `create` and `join`; leaving the ring |
 //! | `record`, `ring/restart` | what a node keeps on disk; returning to the ring with it |
+//! | `ring/stepping_aside`, `ring/lossy_links` | giving up ids while the node is unfit to serve |
+//! | `ring/detours` | reaching a node through a third one |
 //! | `ring/additions` | the hooks through which the paper's algorithm calls our additions |
 //! | `ring/…` | one file for each of the [`Additions`], starting with the failure it prevents |
 //! | `ring/handle` | the ring's interface to the layers above it |
@@ -47,7 +49,7 @@ pub use self::config::{Additions, Config};
 pub use self::group::{Assignment, Group, Proposal, Voter};
 pub use self::id_space::{Id, IdSpace, Interval};
 pub use self::interface::{
-    Event, Neighbors, Notification, OperationError, OperationResult, Request, Timer,
+    Event, Handicap, Neighbors, Notification, OperationError, OperationResult, Request, Timer,
 };
 pub use self::invariants::{Invariants, Member};
 pub use self::message::{
@@ -71,6 +73,8 @@ pub const VALUE_LIMIT: usize = 1 << 20;
 pub const HOPS_LIMIT: usize = 128;
 /// The maximum number of nodes that a lookup may exclude.
 pub const EXCLUDED_LIMIT: usize = 32;
+/// The maximum number of nodes that relay one message.
+pub const RELAYS_LIMIT: usize = 2;
 /// The maximum value of r, the number of replicas.
 pub const REPLICAS_LIMIT: usize = 9;
 /// The maximum length of the successor list.

@@ -181,7 +181,7 @@ pub enum PeerResponse {
 /// A node's view of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Whether it is a member. False while it joins or leaves.
+    /// Whether it is a member. False while it joins, leaves or has stepped aside.
     pub member: bool,
     /// Whether it is leaving, in which case it accepts no keys.
     pub leaving: bool,
@@ -191,6 +191,10 @@ pub struct NodeInfo {
     pub successors: Vec<Peer>,
     /// Whether it has space for more items.
     pub has_space: bool,
+    /// Whether it has given up its ids for now.
+    pub is_aside: bool,
+    /// Whether it has recently lost messages on many of its links.
+    pub is_lossy: bool,
 }
 
 /// Summarizes a set of items.
@@ -224,6 +228,9 @@ pub struct Message {
     pub from: Peer,
     /// The receiver.
     pub to: Peer,
+    /// The nodes that pass the message on, in order. It is empty if the message goes directly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub relays: Vec<Peer>,
     /// Identifies the sender's ring, or is `None` if it has never joined one. Rings that were
     /// created separately ignore each other, because their terms are not comparable.
     pub ring: Option<u64>,

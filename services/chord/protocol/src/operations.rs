@@ -73,7 +73,7 @@ impl Operations {
     ) {
         let error = if self.callers.contains_key(&caller) {
             Some(OperationError::Busy)
-        } else if ring.is_leaving() {
+        } else if ring.is_leaving() || ring.is_aside() {
             Some(OperationError::NotReady)
         } else if ring.config().max_lookups <= self.callers.len() {
             Some(OperationError::Busy)

@@ -52,6 +52,8 @@ pub struct Membership {
     pub predecessor: Option<Peer>,
     /// The nodes after it, in order.
     pub successors: Vec<Peer>,
+    /// How many times in a row the node has stopped soon after it started.
+    pub short_runs: u32,
 }
 
 /// The state in a node's records. The default is that of a node that has never joined a ring.

@@ -18,6 +18,7 @@ mod additions;
 mod announcement;
 mod bootstrap;
 mod calls;
+mod detours;
 mod failure_detector;
 mod fast_fingers;
 mod finger_table;
@@ -26,10 +27,12 @@ mod interface;
 mod leave;
 mod list_routing;
 mod lookup;
+mod lossy_links;
 mod member_count;
 mod merging;
 mod restart;
 mod retries;
+mod stepping_aside;
 mod successor_list;
 mod zave;
 
@@ -76,6 +79,9 @@ pub struct Ring {
     announcement: announcement::State,
     merging: merging::State,
     member_count: member_count::State,
+    aside: stepping_aside::State,
+    losses: lossy_links::State,
+    detours: detours::State,
 }
 
 #[derive(Debug)]
@@ -270,6 +276,7 @@ impl Protocol for Ring {
             node: self.me().clone(),
             phase: match self.phase {
                 Phase::Joining(_) => "joining",
+                Phase::Member if self.is_aside() => "aside",
                 Phase::Member => "member",
                 Phase::Leaving { .. } => "leaving",
                 Phase::Left => "left",
@@ -314,6 +321,9 @@ impl Ring {
             announcement: announcement::State::default(),
             merging: merging::State::default(),
             member_count: member_count::State::default(),
+            aside: stepping_aside::State::default(),
+            losses: lossy_links::State::default(),
+            detours: detours::State::default(),
         }
     }
 
@@ -327,9 +337,9 @@ impl Ring {
         &self.config
     }
 
-    /// Whether the node has joined and has not started to leave.
+    /// Whether the node has joined, and has neither started to leave nor stepped aside.
     pub fn is_member(&self) -> bool {
-        matches!(self.phase, Phase::Member)
+        matches!(self.phase, Phase::Member) && !self.is_aside()
     }
 
     /// The node before this one, if known.
@@ -402,6 +412,8 @@ impl Ring {
             predecessor: self.predecessor.clone(),
             successors: self.successors.clone(),
             has_space: self.calls.has_space,
+            is_aside: self.is_aside(),
+            is_lossy: self.is_lossy(),
         }
     }
 }

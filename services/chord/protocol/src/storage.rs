@@ -89,6 +89,7 @@ pub(crate) trait Storage: Debug + Send {
 
     fn on_start(&mut self, _ring: &RingHandle) {}
 
+    /// Also handles [`Upcall::MembershipChanged`](crate::Upcall::MembershipChanged).
     fn on_joined(&mut self, _ring: &RingHandle) {}
 
     fn on_other_ring(&mut self) {}

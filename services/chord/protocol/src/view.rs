@@ -24,7 +24,7 @@ pub struct View {
     /// Whether it runs without any addition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub textbook: bool,
-    /// `joining`, `member`, `leaving` or `left`.
+    /// `joining`, `member`, `aside`, `leaving` or `left`.
     pub phase: Cow<'static, str>,
     /// The node before it, if known.
     pub predecessor: Option<Peer>,

@@ -35,7 +35,7 @@ pub struct NodeState {
     pub id_scheme: Option<IdScheme>,
     /// The ring's name.
     pub ring: String,
-    /// `joining`, `member`, `leaving` or `left`.
+    /// `joining`, `member`, `aside`, `leaving` or `left`.
     pub phase: String,
     /// The node before it, if known.
     pub predecessor: Option<Peer>,

@@ -24,7 +24,8 @@ pub(super) fn error_status(error: OperationError) -> Status {
         OperationError::NotReady => status_with_reason(
             Code::Unavailable,
             "NOT_READY",
-            "this node or the responsible node is still joining, leaving or copying keys",
+            "this node or the responsible node is joining, leaving or copying keys, or has stepped \
+             aside; try again, or use another node",
         ),
         OperationError::NoQuorum => status_with_reason(
             Code::Unavailable,

@@ -15,7 +15,7 @@ fn peer(id: u64) -> Peer {
 }
 
 fn check(body: Body) -> Validation {
-    let message = Message { from: peer(3), to: peer(1), ring: None, body };
+    let message = Message { from: peer(3), to: peer(1), relays: vec![], ring: None, body };
     ring(5, IdScheme::Registry).check(NodeId(3), &message)
 }
 
@@ -82,8 +82,13 @@ fn ids_must_match_the_address_and_the_key() {
     let sha1 = ring(64, IdScheme::Sha1);
     let from = Peer { id: sha1.node("a:1").unwrap(), address: "a:1".into() };
     let body = || Body::Request { request_id: REQUEST_ID, request: PeerRequest::GetInfo };
-    let message =
-        |from: &Peer| Message { from: from.clone(), to: peer(1), ring: None, body: body() };
+    let message = |from: &Peer| Message {
+        from: from.clone(),
+        to: peer(1),
+        relays: vec![],
+        ring: None,
+        body: body(),
+    };
     assert_eq!(sha1.check(from.node(), &message(&from)), Ok(()));
     assert_eq!(sha1.check(NodeId(3), &message(&from)), Err("the sender does not match the link"));
     let invalid = sha1.check(NodeId(3), &message(&peer(3)));

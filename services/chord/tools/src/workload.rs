@@ -101,6 +101,11 @@ const DEFAULT: Workload = Workload {
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
             MinimumSize {
+                nodes: 4,
+                reason: "a write needs three copies on the other nodes",
+                ..MinimumSize::SLOW
+            },
+            MinimumSize {
                 nodes: 5,
                 faults: &[FaultKind::Wipe],
                 guarantees: &[],
@@ -118,6 +123,7 @@ const DEFAULT: Workload = Workload {
         is_target: |_| false,
         is_recovered: |views| parse_views(views).map(checks::is_recovered),
         fails_over: true,
+        is_timed: Some(|_| true),
         // A node is suspected after 2 s, and its lease ends at about the same time.
         timing: Timing {
             settings: &[],
@@ -155,6 +161,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
     // No node takes over the ids of a failed one.
     nemesis: NemesisConfig {
         fails_over: false,
+        is_timed: None,
         kinds: FaultKind::IN_MEMORY,
         minimum_sizes: &[MinimumSize::LINKS, MinimumSize::BRIDGE, MinimumSize::SURVIVOR],
         ..DEFAULT.nemesis
@@ -236,9 +243,8 @@ fn connect(client: &Client) -> Result<Vec<(String, client::Client)>, Error> {
 /// Runs a client, which first saves `spread` keys with consecutive last bytes and ids.
 async fn use_keys(mut client: Client, spread: u8) -> Result<(), Failure> {
     let nodes = connect(&client)?;
-    let started = Instant::now();
     let mut node = client.number as usize % nodes.len().max(1);
-    let mut since = started;
+    let mut since = Instant::now();
     let mut writes = 0;
     // Every other client reads each key back, so that even a slow run has finds to check.
     let names: &[_] = if client.number % 2 == 1 { &["save", "find"] } else { &["save"] };
@@ -252,7 +258,7 @@ async fn use_keys(mut client: Client, spread: u8) -> Result<(), Failure> {
             node = client.random.random_range(0..nodes.len());
             since = Instant::now();
         }
-        let generation = started.elapsed().as_secs() / GENERATION_TIME.as_secs();
+        let generation = client.elapsed().as_secs() / GENERATION_TIME.as_secs();
         let (name, key) =
             first_operations.next().unwrap_or_else(|| draw(&mut client.random, generation, KEYS));
         let (service, ring) = &nodes[node];

@@ -100,6 +100,9 @@ fn describe(
     if let Some(kilobits) = after.bandwidth.filter(|limit| Some(*limit) != before.bandwidth) {
         sentences.push(format!("has its links limited to {} Mbit/s", f64::from(kilobits) / 1e3));
     }
+    if let Some(delay_ms) = after.slow.filter(|delay| Some(*delay) != before.slow) {
+        sentences.push(format!("has its links slowed by up to {delay_ms} ms each way"));
+    }
     if after.stalled && !before.stalled {
         sentences.push("has its disk stalled".to_owned());
     }

@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::slice;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use chassis::client::inject::{self, Direction, InjectError, Injection};
@@ -10,6 +11,7 @@ use chassis::platform::has_listener;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
 use command::{Node, has_role};
+use fault_test::SlowLink;
 use fault_test::network::{self, NamedNode};
 
 use crate::cluster::containers;
@@ -29,6 +31,7 @@ const EXAMPLES: &str = "Examples:
   ensemble fault delay raft-3 --max-ms 500
   ensemble fault loss transfer --probability 0.1
   ensemble fault bandwidth raft-3 --mbit 10
+  ensemble fault slow raft:leader --ms 2000 --ramp-seconds 20
   ensemble fault stall raft:leader --seconds 20
   ensemble fault pause raft:leader
   ensemble fault restart tasks
@@ -85,6 +88,18 @@ enum Fault {
         /// The limit in megabits per second (at least 0.001)
         #[arg(long, value_name = "MBIT", default_value_t = 10.0, value_parser = megabits)]
         mbit: f64,
+    },
+    /// Delay everything between these services and their peers, in order, as a long link does
+    Slow {
+        #[command(flatten)]
+        group: Group,
+        /// The delay in each direction, in milliseconds
+        #[arg(long, default_value_t = 2_000, value_parser = value_parser!(u32).range(1..=60_000))]
+        ms: u32,
+        /// How many seconds the delay takes to grow from zero (at most 600)
+        #[arg(long, value_name = "SECONDS", default_value_t = 0,
+            value_parser = value_parser!(u32).range(..=600))]
+        ramp_seconds: u32,
     },
     /// Stall every disk sync on these services
     Stall {
@@ -160,6 +175,13 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
             let fault = Injection::Bandwidth { kilobits_per_second: (mbit * 1e3).round() as u32 };
             let names = inject(group, fault).await?;
             format!("{names}: each link from a peer is limited to {mbit} Mbit/s")
+        }
+        Fault::Slow { group, ms, ramp_seconds } => {
+            let fault = Injection::Slow { delay_ms: *ms, ramp_ms: 1_000 * ramp_seconds };
+            let names = inject(group, fault).await?;
+            let delay = Duration::from_millis(u64::from(*ms));
+            let ramp = Duration::from_secs(u64::from(*ramp_seconds));
+            format!("{names}: the links to peers are slowed by {}", SlowLink { delay, ramp })
         }
         Fault::Stall { group, seconds } => {
             let names = inject(group, Injection::Stall { for_ms: 1_000 * seconds }).await?;

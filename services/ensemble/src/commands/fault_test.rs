@@ -130,7 +130,8 @@ impl Args for Arguments {
             let has_bugs = !bugs.is_empty();
             let bugs = bugs.into_iter().map(|bug| PossibleValue::new(bug.name).help(bug.about));
             let bugs = PossibleValuesParser::new(bugs);
-            let kinds = workload.nemesis.kinds.iter().chain(size_faults(workload.system));
+            let default_kinds = workload.nemesis.default_kinds();
+            let kinds = default_kinds.iter().chain(size_faults(workload.system));
             let kinds = kinds.filter_map(ValueEnum::to_possible_value);
             let kinds = PossibleValuesParser::new(kinds);
             let kinds = kinds.try_map(|kind| FaultKind::from_str(&kind, false));
@@ -303,7 +304,7 @@ pub(super) fn short_seed() -> u64 {
 fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     let mut kinds = match (options.without_faults, options.faults.is_empty()) {
         (true, _) => Vec::new(),
-        (false, true) => workload.nemesis.kinds.to_vec(),
+        (false, true) => workload.nemesis.default_kinds(),
         (false, false) => options.faults.clone(),
     };
     kinds.sort_unstable();
@@ -474,7 +475,7 @@ mod tests {
             workloads.filter(|workload| workload.system != "overlay")
         {
             for nodes in 1..=5 {
-                for &kind in nemesis.kinds {
+                for kind in nemesis.default_kinds() {
                     let groups = schedule.split(kind, vec![(); nodes], (nemesis.max_faulty)(nodes));
                     let loses_data = kind == FaultKind::Wipe
                         || kind.ends_process() && !nemesis.kinds.contains(&FaultKind::KillAll);

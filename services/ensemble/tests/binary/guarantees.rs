@@ -115,7 +115,7 @@ fn assert_passes(workload: &Workload) {
     let read = |name| fs::read_to_string(directory.join(name)).expect(name);
     let results: Value = serde_json::from_str(&read("results.json")).expect("JSON");
     let faults = results["faults"].as_array().expect("a list");
-    for kind in workload.nemesis.kinds {
+    for kind in workload.nemesis.default_kinds() {
         let took_effect =
             |fault: &Value| fault["kind"] == kind.name() && fault["problem"].is_null();
         assert!(faults.iter().any(took_effect), "{system}: no {kind:?} in {faults:?}");

@@ -42,7 +42,8 @@ const CONVERGENCE: Invariant = Invariant::new(
      each key. This requires anti-entropy. With SWIM, they also see each other as alive.",
 );
 
-pub(crate) const ALL: &[Invariant] = &[LAST_WRITER, COMPARISON, DETECTION, INTEGRITY, CONVERGENCE];
+pub(crate) const ALL: &[Invariant] =
+    &[LAST_WRITER, COMPARISON, DETECTION, INTEGRITY, CONVERGENCE, Invariant::PROGRESS];
 
 const PERIODS_LIMIT: u32 = 3;
 /// The duration of each of the two recovery phases.
@@ -63,6 +64,8 @@ pub(crate) struct Invariants {
     past_checksums: BTreeSet<(NodeId, u64)>,
     /// How many consecutive periods each node has gone without a comparison while stores differed.
     idle_periods: BTreeMap<NodeId, u32>,
+    /// The nodes to which the command `progress` has sent requests, which are the healthy ones.
+    healthy: BTreeSet<NodeId>,
     pub(crate) counts: EventCounts,
 }
 
@@ -78,6 +81,7 @@ impl Invariants {
     pub(crate) fn on_down(&mut self, node: NodeId) {
         self.checksums.remove(&node);
         self.idle_periods.remove(&node);
+        self.healthy.remove(&node);
     }
 
     pub(crate) fn check(&mut self, step: &Step) -> Result<(), Violation> {
@@ -210,6 +214,31 @@ pub(crate) fn check_recovery(run: &mut Run<GossipModel>) -> Result<(), Stop> {
         require!(stored.len() == expected.len(), CONVERGENCE, "{node} keeps a replaced rumor");
     }
     Ok(())
+}
+
+/// Writes a key. Returns whether the node has responded by the deadline, and every healthy node has
+/// the write. The response alone proves nothing, because it comes after a second at the latest.
+pub(crate) fn serve(
+    run: &mut Run<GossipModel>,
+    node: NodeId,
+    deadline: Duration,
+) -> Result<bool, Stop> {
+    run.model_mut().invariants.healthy.insert(node);
+    let mut lacking = run.model().invariants.healthy.clone();
+    let value = run.now().as_micros().to_string();
+    let request = run.request(node, &format!("set {node} {value}"))?;
+    let mut has_responded = false;
+    let outcome = run.wait_for(deadline, |at, notification| {
+        if let Notification::Learned(rumor) = notification
+            && *rumor.text == value
+        {
+            lacking.remove(&at);
+        }
+        has_responded |= matches!(notification, Notification::Published(id, _) if *id == request);
+        (has_responded && lacking.is_empty()).then_some(())
+    })?;
+    run.model_mut().invariants.counts.add("served writes", u64::from(outcome.is_some()));
+    Ok(outcome.is_some())
 }
 
 /// Returns the newest texts and the last write to each key, from `rumors` and all the stores.

@@ -30,6 +30,9 @@ pub(crate) fn rumors_in(message: &Message) -> Vec<&Rumor> {
     if let Message::Rumors { rumors } = message {
         return rumors.iter().map(|forwarded| &forwarded.rumor).collect();
     }
+    if let Message::FollowUp(copy) = message {
+        return vec![&copy.rumor];
+    }
     let Message::PushPull { rumors, .. } = message else { return Vec::new() };
     rumors.iter().collect()
 }
@@ -60,6 +63,7 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::Rumors { rumors: forwarded } => Label::new("Rumor", text, 2)
             .with_field("rumors", rumors(content))
             .with_field("round", list(forwarded.iter().map(|copy| copy.round))),
+        Message::FollowUp(_) => Label::new("Rumor", text, 2).with_field("rumors", rumors(content)),
         Message::Feedback { needed, known } => {
             let fields = vec![("needed", versions(needed)), ("known", versions(known))];
             let text = if known.is_empty() { "new" } else { "known" };

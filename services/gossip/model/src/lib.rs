@@ -51,6 +51,8 @@ const SEEDS: usize = 3;
 const WARM_UP_MS: u64 = 1_000;
 /// The maximum number of rumors that a node's state shows.
 const SHOWN_RUMORS_LIMIT: usize = 4;
+/// The approximate size of a message without its rumors, and of a rumor without its text.
+const OVERHEAD_BYTES: usize = 100;
 
 /// Gossip in the simulator.
 pub static SIMULATION: Simulation = Simulation::of::<GossipModel>();
@@ -280,6 +282,10 @@ impl Model for GossipModel {
         invariants::check_recovery(run)
     }
 
+    fn serve(run: &mut Run<Self>, node: NodeId, deadline: Duration) -> Result<bool, Stop> {
+        invariants::serve(run, node, deadline)
+    }
+
     fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
         run.fast_forward(|run| figures::act(run, words))
     }
@@ -317,6 +323,11 @@ impl Model for GossipModel {
 
     fn label(message: &Message) -> Label {
         labels::label(message)
+    }
+
+    fn size(message: &Message) -> usize {
+        let texts = labels::rumors_in(message).into_iter().map(|rumor| rumor.text.len());
+        OVERHEAD_BYTES + texts.map(|bytes| OVERHEAD_BYTES + bytes).sum::<usize>()
     }
 
     fn is_drawn(timer: Timer) -> bool {

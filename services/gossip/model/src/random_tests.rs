@@ -16,7 +16,10 @@ pub(crate) const ALL: &[RandomTest<GossipModel>] = &[
             let nodes = random.random_range(3..=7);
             format!("nodes={nodes} round=2 join=1 skew=1000000 {HARSH_NETWORK}")
         },
-        generate: harsh,
+        generate: |test| {
+            write_during_faults(test, 100)?;
+            test.recover()
+        },
         covers: &[("surviving rumors", 3_000), ("partitions", 300), ("kills", 300)],
     },
     RandomTest {
@@ -53,12 +56,29 @@ pub(crate) const ALL: &[RandomTest<GossipModel>] = &[
         generate: long_faults,
         covers: &[("repairs", 30)],
     },
+    RandomTest {
+        name: "liveness",
+        seeds: 160,
+        setup: |random| {
+            let nodes = random.random_range(3..=6);
+            let latency = [1, 1, 10, 40, 100][random.random_range(0..5_u32) as usize];
+            let bandwidth = [0, 0, 10, 100][random.random_range(0..4_u32) as usize];
+            format!(
+                "nodes={nodes} round=2 latency={latency} jitter=20 hints=50 bandwidth={bandwidth}"
+            )
+        },
+        generate: |test| {
+            write_during_faults(test, 30)?;
+            test.check_progress()
+        },
+        covers: &[("served writes", 10_000), ("partitions", 300), ("kills", 300)],
+    },
 ];
 
-/// A hundred texts and writes in ten seconds, while the nodes join under frequent faults.
-fn harsh(test: &mut Generator<GossipModel>) -> Result<(), Stop> {
+/// Sends ten texts and writes per second, under frequent faults.
+fn write_during_faults(test: &mut Generator<GossipModel>, count: u64) -> Result<(), Stop> {
     test.set_nemesis(Nemesis::HARSH);
-    for round in 1..=100 {
+    for round in 1..=count {
         let node = NodeId(1 + round % test.setup().number("nodes"));
         let words = match round % 3 {
             0 => write(test, &format!("k{}", round % 5), round),
@@ -67,7 +87,7 @@ fn harsh(test: &mut Generator<GossipModel>) -> Result<(), Stop> {
         test.request(node, &words)?;
         test.run_for(Duration::from_millis(100))?;
     }
-    test.recover()
+    Ok(())
 }
 
 /// Writes of one key, each followed by a new node or a fault. Most faults outlast a suspicion.

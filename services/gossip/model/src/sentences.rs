@@ -64,13 +64,25 @@ const REPORT: Rule = rule!(
     "A node that loses interest reports to the author, which measures the spread",
     "protocol/src/reports.rs",
     on_report,
-    "reached.insert"
+    "reached.entry"
+);
+const FOLLOW_UP: Rule = rule!(
+    "The author sends a rumor that has ended to the members that have not reported",
+    "protocol/src/follow_up.rs",
+    follow_up,
+    "for member in"
 );
 const RESPOND: Rule = rule!(
     "The author responds when all members have reported, or after a second",
     "protocol/src/reports.rs",
     await_reports,
     "Timer::ReportTimeout"
+);
+const ACK_TIMEOUT: Rule = rule!(
+    "A distant member gets as much time to ack a ping as its link needs",
+    "protocol/src/slow_members.rs",
+    on_ack_timeout,
+    "self.suspect"
 );
 const READ: Rule = rule!(
     "A node reads only its own store",
@@ -138,10 +150,20 @@ fn describe_input(step: &Step) -> Sentence {
         }
         Trigger::Timeout(Timer::Round) => mongering::round(step),
         Trigger::Timeout(Timer::Period | Timer::AntiEntropy | Timer::CatchUp) => period(step),
+        Trigger::Timeout(Timer::FollowUp(_)) if step.sent().next().is_none() => {
+            Sentence::routine("keeps waiting for reports", RESPOND)
+        }
+        Trigger::Timeout(Timer::FollowUp(_)) => {
+            let missing = list(step.sent().map(|(to, _)| to));
+            Sentence::new(format!("has no report from {missing}, and sends a copy"), FOLLOW_UP)
+        }
         Trigger::Timeout(Timer::ReportTimeout(_)) => {
             Sentence::routine("stops waiting for reports", RESPOND)
         }
         Trigger::Timeout(Timer::Membership(_) | Timer::Disseminate) => swim::timer(step),
+        Trigger::Timeout(Timer::AckTimeout(member)) => {
+            Sentence::new(format!("gets no ack from {member}, even with extra time"), ACK_TIMEOUT)
+        }
         Trigger::Message(from, message) => receive(step, *from, message),
     }
 }
@@ -198,6 +220,11 @@ fn receive(step: &Step, from: NodeId, message: &Message) -> Sentence {
                 text = format!("{text}, and sends it {}", rumors(pulled));
             }
             Sentence::new(text, PUSH_PULL)
+        }
+        Message::FollowUp(copy) => {
+            let text =
+                format!("receives {} directly from its author {from}", rumors([&copy.rumor]));
+            Sentence::new(text, FOLLOW_UP)
         }
         Message::Report(_) => Sentence::routine(format!("receives a report from {from}"), REPORT),
     }

@@ -29,7 +29,7 @@ pub(crate) struct Pull {
 impl Gossip {
     /// Whether this node is pulling in bulk, and therefore takes part in no other exchange.
     pub fn is_pulling(&self, now: Duration) -> bool {
-        self.pull.as_ref().is_some_and(|pull| now < pull.deadline + self.slow_link.margin)
+        self.pull.as_ref().is_some_and(|pull| now < pull.deadline + self.links.margin)
     }
 
     /// Removes each large side of a difference from its list, and transfers it in bulk instead.

@@ -30,6 +30,8 @@ pub(crate) struct Group {
     shuffle: Option<Shuffle>,
     /// How many partners a node has in a round.
     pub(crate) fanout: usize,
+    /// The members that the host reports as slow: see `slow_members.rs`.
+    pub(crate) slow: BTreeSet<NodeId>,
     random: StdRng,
 }
 
@@ -43,7 +45,8 @@ impl Group {
         let others = named.into_iter().filter(|(node, _)| *node != me.node);
         let peers: Vec<_> = others.map(|(node, address)| peer(node, address)).collect();
         let unconfirmed = peers.iter().map(|peer| peer.node).collect();
-        Self { me, peers, unconfirmed, swim: None, shuffle: None, fanout: 1, random }
+        let slow = BTreeSet::new();
+        Self { me, peers, unconfirmed, swim: None, shuffle: None, fanout: 1, slow, random }
     }
 
     /// Lets SWIM find the members, beginning with the named peers.
@@ -58,15 +61,16 @@ impl Group {
     }
 
     /// Picks the partners for a round: one in the paper, and several different ones with a higher
-    /// fanout.
+    /// fanout. A slow partner doesn't count, because it passes a rumor on too late.
     pub(crate) fn choose_partners(&mut self) -> Vec<NodeId> {
-        let count = active(&self.peers, self.swim.as_ref()).take(self.fanout).count();
+        let count =
+            self.active().filter(|member| !self.slow.contains(member)).take(self.fanout).count();
         let mut partners = Vec::new();
         while let Some(partner) = self.choose_partner() {
             if !partners.contains(&partner) {
                 partners.push(partner);
             }
-            if count <= partners.len() {
+            if count <= partners.iter().filter(|partner| !self.slow.contains(partner)).count() {
                 break;
             }
         }
@@ -149,6 +153,11 @@ impl Group {
     /// The number of members that are not known to be down, including this node.
     pub(crate) fn len(&self) -> usize {
         self.swim.as_ref().map_or(self.peers.len() + 1, Membership::len)
+    }
+
+    /// The other members that are not known to be down.
+    pub(crate) fn active(&self) -> impl Iterator<Item = NodeId> {
+        active(&self.peers, self.swim.as_ref())
     }
 
     /// The other members with their states. Without SWIM, a node assumes that they are all alive.

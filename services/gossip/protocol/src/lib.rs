@@ -19,8 +19,9 @@
 //! | `catch_up`, with anti-entropy and SWIM | a restarted node serves its empty store |
 //! | `membership` (SWIM) | nodes keep sending to a dead member, and never find a new one |
 //! | `reports` | a write returns before any other node has it |
+//! | `follow_up`, with reports | a write waits for a member that the rumor has missed |
 //! | `shuffle` | random choices skip a member, even in a small group |
-//! | `slow_link` | repeated pushes fill a slow link, and healthy members are declared down |
+//! | `slow_members` | one slow member delays every write, and keeps failing SWIM's probes |
 //! | `repeat` | under the original spec's rule, a rumor has a single copy |
 //!
 //! With anti-entropy the group is eventually consistent: all live members that can reach each other
@@ -31,6 +32,7 @@ mod bulk_transfer;
 mod catch_up;
 mod config;
 mod course;
+mod follow_up;
 mod group;
 mod map;
 mod membership;
@@ -39,7 +41,7 @@ mod repeat;
 mod reports;
 mod rumor_mongering;
 mod shuffle;
-mod slow_link;
+mod slow_members;
 mod store;
 mod view;
 
@@ -50,7 +52,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use foca::{Message as SwimMessage, State};
-use protocol::{Input, NodeId, Outbox, Protocol};
+use protocol::{Input, LinkReport, NodeId, Outbox, Protocol};
 use rand10::rngs::StdRng;
 use rand10::{RngExt as _, SeedableRng as _};
 
@@ -68,7 +70,6 @@ use self::repeat::ExtraCopies;
 use self::reports::Reports;
 use self::rumor_mongering::Site;
 pub use self::rumor_mongering::Variation;
-use self::slow_link::SlowLink;
 pub use self::store::{Rumor, Version};
 pub use self::view::{Arrival, MemberView, View};
 
@@ -99,7 +100,8 @@ pub struct Gossip {
     catch_up: Option<CatchUp>,
     reports: Reports,
     extra_copies: ExtraCopies,
-    slow_link: SlowLink,
+    /// What the host has measured on the links.
+    links: LinkReport,
     /// For observers: see [`Self::newest`].
     newest: Option<Arrival>,
 }
@@ -112,7 +114,7 @@ impl Protocol for Gossip {
     type Record = Infallible;
     type View = View;
 
-    const USES_LINK_MARGIN: bool = true;
+    const USES_HINTS: bool = true;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match input {
@@ -127,12 +129,17 @@ impl Protocol for Gossip {
             Input::Synced(_) => (),
             Input::Transferring(node) => {
                 self.on_transferring(now, node);
-                self.swim(|swim| swim.on_transferring(node));
+                self.swim(|swim| swim.on_transferring(node, out));
             }
+            Input::Timeout(Timer::FollowUp(version)) => self.follow_up(version, out),
             Input::Timeout(Timer::ReportTimeout(version)) => self.reports.respond(version, out),
             Input::Timeout(Timer::Membership(number)) => {
-                let margin = self.slow_link.margin;
-                self.swim(|swim| swim.on_timeout(number, margin, out))
+                if let Some(swim) = &mut self.group.swim {
+                    swim.on_timeout(number, &self.links, out);
+                }
+            }
+            Input::Timeout(Timer::AckTimeout(node)) => {
+                self.swim(|swim| swim.on_ack_timeout(node, out));
             }
             Input::Timeout(Timer::Disseminate) => self.swim(|swim| swim.disseminate(out)),
             Input::Unreachable(node) => self.swim(|swim| swim.suspect(node, out)),
@@ -140,8 +147,9 @@ impl Protocol for Gossip {
         self.send_reports(now, out);
     }
 
-    fn set_link_margin(&mut self, margin: Duration) {
-        self.slow_link.margin = margin;
+    fn set_links(&mut self, report: &LinkReport) {
+        self.links.clone_from(report);
+        self.group.slow.clone_from(&report.slow);
     }
 
     fn view(&self) -> View {
@@ -175,7 +183,7 @@ impl Gossip {
             catch_up: can_catch_up.then(CatchUp::default),
             reports: Reports::default(),
             extra_copies: ExtraCopies::new(),
-            slow_link: SlowLink::default(),
+            links: LinkReport::default(),
             newest: None,
         }
     }
@@ -222,7 +230,8 @@ impl Gossip {
             }
             Message::Offer { versions } => self.start_pull(now, from, versions, out),
             Message::Report(report) => self.on_report(now, from, report, out),
-            Message::Membership { packet } => self.swim(|swim| swim.receive(&packet, out)),
+            Message::FollowUp(rumor) => self.on_follow_up(from, rumor, out),
+            Message::Membership { packet } => self.swim(|swim| swim.receive(from, &packet, out)),
             Message::Suspect { member, incarnation } => {
                 self.swim(|swim| swim.refute(member, incarnation, out));
             }
@@ -249,9 +258,7 @@ impl Gossip {
     }
 
     fn on_round(&mut self, now: Duration, out: &mut Outbox<Self>) {
-        let is_due = self.slow_link.try_begin_round(now);
         match self.config.variant {
-            Variant::Demers(_) if !is_due => self.site.schedule_round(now, out), // slow_link.rs
             Variant::Demers(_) => self.site.on_round(now, &mut self.group, out),
             Variant::Course => self.repeat(out),
         }

@@ -12,7 +12,7 @@
 //! the node would wrongly tell the group that those members have failed. To prevent this, it resets
 //! its SWIM state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::Arc;
@@ -23,11 +23,12 @@ use foca::{
     Codec as _, Foca, Header, Identity, Member, NoCustomBroadcast, PostcardCodec, Runtime as _,
     State,
 };
-use protocol::{NodeId, Outbox};
+use protocol::{LinkReport, NodeId, Outbox};
 use rand10::SeedableRng as _;
 use rand10::rngs::StdRng;
 use rand10::seq::IteratorRandom as _;
 
+use crate::slow_members::extra_time;
 use crate::{Gossip, MemberId, Message, Notification, PROTOCOL_PERIOD, Timer};
 
 /// The time to wait for an ack before other members get a ping-req.
@@ -85,6 +86,8 @@ pub(crate) struct Membership {
     state: DriverState,
     /// Whether [`Timer::Disseminate`] is armed.
     is_disseminating: bool,
+    /// The distant members for which [`Timer::AckTimeout`] is armed.
+    pub(crate) awaited: BTreeSet<NodeId>,
 }
 
 fn new_swim(me: MemberId, seed: u64) -> Swim {
@@ -110,8 +113,8 @@ struct DriverState {
     /// `foca`'s timers have no usable order, so we number them.
     timers: BTreeMap<u64, foca::Timer<MemberId>>,
     last_timer: u64,
-    /// The suspicion timers that have been extended for a slow link, with their suspects.
-    extended: BTreeMap<u64, NodeId>,
+    /// The suspicion timers that have been extended for a slow link.
+    extended: BTreeSet<u64>,
     /// `foca` ignores timers whose token is not the latest.
     token: foca::TimerToken,
     addresses: BTreeMap<NodeId, Arc<str>>,
@@ -173,7 +176,8 @@ impl Membership {
     pub(crate) fn new(me: MemberId, seeds: Vec<MemberId>, seed: u64) -> Self {
         let seeds = seeds.into_iter().map(|id| (id.node, id)).collect();
         let swim = new_swim(me, seed);
-        Self { swim, seeds, state: DriverState::default(), is_disseminating: false }
+        let state = DriverState::default();
+        Self { swim, seeds, state, is_disseminating: false, awaited: BTreeSet::new() }
     }
 
     pub(crate) fn me(&self) -> &MemberId {
@@ -247,7 +251,8 @@ impl Membership {
     /// Passes a packet to `foca`, which acks a ping, pings the target of a ping-req, and forwards
     /// that ack (section 3.1). It also applies the updates in the packet, and refutes a suspicion
     /// of this node with a higher incarnation number (section 4.2).
-    pub(crate) fn receive(&mut self, packet: &[u8], out: &mut Outbox<Gossip>) {
+    pub(crate) fn receive(&mut self, from: NodeId, packet: &[u8], out: &mut Outbox<Gossip>) {
+        self.check_for_ack(from, packet, out); // slow_members.rs
         self.run(out, |swim, runtime| swim.handle_data(packet, runtime));
     }
 
@@ -261,8 +266,8 @@ impl Membership {
     /// [`PING_TIMEOUT`] without an ack it sends ping-reqs (section 3.1). If the period ends without
     /// an ack, it suspects the member, and after [`SUSPICION_TIMEOUT`] declares it down (section
     /// 4.2).
-    pub(crate) fn on_timeout(&mut self, number: u64, margin: Duration, out: &mut Outbox<Gossip>) {
-        let was_extended = self.state.extended.remove(&number).is_some();
+    pub(crate) fn on_timeout(&mut self, number: u64, links: &LinkReport, out: &mut Outbox<Gossip>) {
+        let was_extended = self.state.extended.remove(&number);
         let Some(timer) = self.state.timers.remove(&number) else { return };
         // foca 2.0.0 notifies a member that it is down even if it has refuted the suspicion in
         // time.
@@ -274,32 +279,48 @@ impl Membership {
         {
             return;
         }
-        // The refutation may be waiting for a slow link: see `slow_link.rs`.
+        // A distant member gets more time, both to refute and to ack: see `slow_members.rs`.
         if let foca::Timer::ChangeSuspectToDown { member_id, .. } = &timer
+            && let extra = links.margin + extra_time(links, member_id.node).unwrap_or_default()
             && !was_extended
-            && !margin.is_zero()
+            && !extra.is_zero()
         {
-            self.state.extended.insert(number, member_id.node);
+            self.state.extended.insert(number);
             self.state.timers.insert(number, timer);
-            return out.arm(Timer::Membership(number), margin);
+            return out.arm(Timer::Membership(number), extra);
+        }
+        if let foca::Timer::SendIndirectProbe { probed_id, .. } = &timer
+            && let Some(extra) = extra_time(links, probed_id.node)
+            && self.find_alive(probed_id.node).is_some()
+        {
+            // If foca never gets this timer, it drops the probe without suspecting the member.
+            return self.await_ack(probed_id.node, extra, out);
         }
         self.run(out, |swim, runtime| swim.handle_timer(timer, runtime));
     }
 
-    /// Allows a suspect another extension, because its link is still making progress.
-    pub(crate) fn on_transferring(&mut self, node: NodeId) {
-        self.state.extended.retain(|_, suspect| *suspect != node);
+    /// Restarts the suspicion of a member, because its refutation may be queued behind bulk data.
+    pub(crate) fn on_transferring(&mut self, node: NodeId, out: &mut Outbox<Gossip>) {
+        for (number, timer) in &self.state.timers {
+            if let foca::Timer::ChangeSuspectToDown { member_id, .. } = timer
+                && member_id.node == node
+            {
+                self.state.extended.remove(number);
+                out.arm(Timer::Membership(*number), SUSPICION_TIMEOUT);
+            }
+        }
     }
 
-    /// Suspects a member whose connection broke, without waiting for the next probe.
+    fn find_alive(&self, node: NodeId) -> Option<&Member<MemberId>> {
+        let member = self.swim.iter_members().find(|member| member.id().node == node);
+        member.filter(|member| member.state() == State::Alive)
+    }
+
+    /// Suspects a member without waiting for the next probe, for example when its connection broke.
     pub(crate) fn suspect(&mut self, node: NodeId, out: &mut Outbox<Gossip>) {
-        let mut members = self.swim.iter_members();
-        let is_alive =
-            |member: &&Member<MemberId>| member.id().node == node && member.state() == State::Alive;
-        let Some(member) = members.find(is_alive) else { return };
+        let Some(member) = self.find_alive(node) else { return };
         let member_id = member.id().clone();
         let incarnation = member.incarnation();
-        drop(members);
         let suspect = Member::new(member_id.clone(), incarnation, State::Suspect);
         let token = self.state.token;
         let timer = foca::Timer::ChangeSuspectToDown { member_id, incarnation, token };

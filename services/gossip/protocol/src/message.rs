@@ -75,6 +75,8 @@ pub enum Message {
     },
     /// Reports to the author of a rumor how it reached the sender.
     Report(Report),
+    /// The author of a rumor sends it to a member whose report is missing.
+    FollowUp(ForwardedRumor),
 }
 
 impl Debug for Message {
@@ -92,6 +94,7 @@ impl Debug for Message {
             Self::PushPull { rumors, wanted } => write!(f, "PushPull{rumors:?}, wants {wanted:?}"),
             Self::Offer { versions } => write!(f, "Offer{versions:?}"),
             Self::Report(report) => report.fmt(f),
+            Self::FollowUp(rumor) => write!(f, "FollowUp({rumor:?})"),
         }
     }
 }
@@ -107,10 +110,14 @@ pub enum Timer {
     CatchUp,
     /// Forwards the hot rumors.
     Round,
+    /// Sends a rumor to the members that have not reported it.
+    FollowUp(Version),
     /// Responds to the caller that published a rumor, although some members have not reported.
     ReportTimeout(Version),
     /// A SWIM timer.
     Membership(u64),
+    /// Suspects a distant member that hasn't sent an ack.
+    AckTimeout(NodeId),
     /// Disseminates pending membership updates.
     Disseminate,
 }
@@ -143,7 +150,7 @@ pub enum Notification {
     GaveUpCatchingUp,
     /// A rumor that is new to this node.
     Learned(Rumor),
-    /// A rumor has reached all members, or the node has stopped waiting for reports.
+    /// A rumor has reached all but the slow members, or the node has stopped waiting for reports.
     Published(RequestId, Spread),
     /// A request was rejected, and has changed nothing.
     Rejected(RequestId, Rejection),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox, RequestId};
 
+use crate::follow_up::FOLLOW_UP_DELAY;
 use crate::rumor_mongering::HotRumor;
 use crate::{Gossip, Message, Notification, Receipt, Report, Spread, Timer, Version};
 
@@ -39,12 +40,17 @@ impl Reports {
         self.0.last_key_value().map(|(_, local)| &local.spread)
     }
 
+    pub(crate) fn spread_mut(&mut self, version: Version) -> Option<&mut Spread> {
+        self.0.get_mut(&version).map(|local| &mut local.spread)
+    }
+
     /// Responds to the caller with the spread of a rumor so far.
     pub(crate) fn respond(&mut self, version: Version, out: &mut Outbox<Gossip>) {
         if let Some(local) = self.0.get_mut(&version)
             && let Some(request_id) = local.request_id.take()
         {
             out.disarm(Timer::ReportTimeout(version));
+            out.disarm(Timer::FollowUp(version));
             out.notify(Notification::Published(request_id, local.spread.clone()));
         }
     }
@@ -74,6 +80,7 @@ impl Gossip {
         let local = LocalRumor { published_at: now, request_id: Some(request_id), spread };
         self.reports.0.insert(version, local);
         out.arm(Timer::ReportTimeout(version), REPORT_TIMEOUT);
+        out.arm(Timer::FollowUp(version), FOLLOW_UP_DELAY);
     }
 
     /// Reports the rumors in which this node has lost interest in this step.
@@ -93,7 +100,8 @@ impl Gossip {
         }
     }
 
-    /// Records that a member has a rumor of this node, and responds once all members have it.
+    /// Records that a member has a rumor of this node, and responds once all members have it,
+    /// except the slow ones (see `slow_members.rs`).
     pub(crate) fn on_report(
         &mut self,
         now: Duration,
@@ -105,8 +113,9 @@ impl Gossip {
         let elapsed_us = (now - local.published_at).as_micros() as u64;
         let after_us = elapsed_us.saturating_sub(receipt.after_us);
         local.spread.members = self.group.len();
-        local.spread.reached.insert(from, Receipt { after_us, ..receipt });
-        if local.spread.reached.len() >= local.spread.members {
+        local.spread.reached.entry(from).or_insert(Receipt { after_us, ..receipt });
+        let spread = &self.reports.0[&version].spread;
+        if spread.reached.len() + self.count_excused(spread) >= spread.members {
             self.reports.respond(version, out);
         }
     }

@@ -300,8 +300,11 @@ fn rumor_reaches_all_members_in_logarithmic_time_and_is_measured() {
     for seed in 0..runs {
         let (spread, actual_rounds) = spread(seed, nodes);
         assert_eq!(spread.members, 100);
-        if spread.reached.len() < 100 {
-            missed += 100 - spread.reached.len();
+        assert_eq!(spread.reached.len(), 100);
+        // A member that only the author's follow-up has reached forwards nothing.
+        let followed_up = spread.reached.values().filter(|receipt| receipt.sent == 0).count();
+        if 0 < followed_up {
+            missed += followed_up;
             continue;
         }
         assert_eq!(spread.rounds(), actual_rounds);
@@ -312,7 +315,7 @@ fn rumor_reaches_all_members_in_logarithmic_time_and_is_measured() {
         rounds += actual_rounds;
     }
     // Ten copies per member leave a residue of e^−10, so about one in five such tests misses one.
-    assert!(missed <= 1, "{missed} members were left to anti-entropy");
+    assert!(missed <= 1, "{missed} members were left to the follow-up");
     let expected = f64::from(nodes as u32).log2() + f64::from(nodes as u32).ln();
     let mean = f64::from(rounds) / (runs as usize - missed) as f64;
     assert!((mean / expected - 1.0).abs() < 0.2, "{mean} rounds, {expected} expected");
@@ -345,20 +348,32 @@ fn restarted_member_gets_each_rumor_once_over_slow_links() {
 }
 
 #[test]
-fn margin_keeps_members_up_and_limits_the_copies_on_a_stalled_link() {
+fn slow_member_neither_suspects_nor_is_suspected_until_it_hangs() {
+    for (nodes, delay_ms) in [(2, 5_000), (3, 600), (3, 5_000), (6, 1_500)] {
+        let mut group = joined_group(delay_ms, nodes);
+        group.slow_down(NodeId(2), Duration::from_millis(delay_ms), Duration::ZERO);
+        run(&mut group, 30);
+        group.run_until(group.now() + SECOND * 60, |group, _| assert_complete(group, nodes));
+        group.pause(NodeId(2));
+        run(&mut group, 60);
+        assert_eq!(group.node(NodeId(1)).unwrap().members_in(State::Down), [NodeId(2)]);
+    }
+}
+
+#[test]
+fn no_member_is_declared_down_while_a_burst_of_rumors_fills_the_links() {
     let mut group = joined_group(0, 3);
-    let start = group.now();
-    group.set_link_margin(SECOND * 8);
-    group.set_fault_profile(FaultProfile { latency: SECOND..=SECOND, ..FaultProfile::reliable() });
-    let rumor_copies = |message: &Message| usize::from(matches!(message, Message::Rumors { .. }));
-    group.set_bandwidth(1_000_000, rumor_copies);
-    publish(&mut group, 1, None, "hello");
-    group.run_until(start + SECOND * 10, |group, step| {
-        assert_eq!(group.node(step.node).unwrap().members_in(State::Down), []);
+    let latency = SECOND / 25;
+    group
+        .set_fault_profile(FaultProfile { latency: latency..=latency, ..FaultProfile::reliable() });
+    group.set_bandwidth(10_000_000, |message| rmp_serde::to_vec_named(message).unwrap().len());
+    run(&mut group, 3);
+    for _ in 0..20 {
+        (0..100).for_each(|_| publish(&mut group, 1, None, &"x".repeat(1_000)));
+        group.run_until(group.now() + SECOND / 20, |_, _| ());
+    }
+    group.run_until(SECOND * 30, |_, step| {
+        let death = step.notifications.iter().find(|event| matches!(event, Notification::Down(_)));
+        assert_eq!(death, None, "{} at {:?}", step.node, step.now);
     });
-    // Without the margin, each node pushes 40 times before its first feedback arrives.
-    assert!((1..40).contains(&group.counts().bytes), "{} copies", group.counts().bytes);
-    group.pause(NodeId(3));
-    group.run_until(start + SECOND * 25, |_, _| ());
-    assert_eq!(group.node(NodeId(1)).unwrap().members_in(State::Down).len(), 1);
 }

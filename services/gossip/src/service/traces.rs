@@ -21,6 +21,9 @@ impl TraceRules<Gossip> for Service {
                 let items = rumors.iter().map(|rumor| item(rumor.version));
                 Hop::message("PushPull").carrying(items).last()
             }
+            Message::FollowUp(copy) => {
+                Hop::message("FollowUp").carrying([item(copy.rumor.version)])
+            }
             Message::Report(report) => Hop::ack("Report").carrying([item(report.version)]),
             Message::Pull
             | Message::Register { .. }

@@ -252,7 +252,7 @@ fn describe(spread: &Spread) -> String {
              yet (with --textbook, none ever will), so use `watch` or `get` to see it arrive"
         ),
         _ => format!(
-            "{reached} of {members} members confirmed it within a second, and the rest will \
+            "{reached} of {members} members confirmed it in time, and the rest will \
              receive it when they can: {cost}"
         ),
     }

@@ -93,6 +93,7 @@ const DEFAULT: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::SLOW,
             MinimumSize::SURVIVOR,
             MinimumSize {
                 nodes: 2,
@@ -112,6 +113,8 @@ const DEFAULT: Workload = Workload {
         is_recovered: |views| {
             Ok(parse_views(views)?.iter().all(|view| count_alive(view) >= views.len()))
         },
+        // Deleting a missing key has an unknown outcome even in a healthy group.
+        is_timed: Some(|operation| operation.name != "delete"),
         timing: Timing::with_long_fault(Duration::from_secs(12)),
         quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
         ..NemesisConfig::of_processes("gossip-node")

@@ -3,7 +3,6 @@
 //! - `event_loop.rs`: passes inputs to the protocol and performs its effects. Start here.
 //! - `faults.rs`: the injected faults that the loop applies to messages.
 //! - `inbox.rs`: the bounded queue of inputs.
-//! - `link_margin.rs`: the extra time that slow links need.
 //! - `peer_work.rs`: measures the work that peers ask for.
 //! - `pending_requests.rs`: matches outcomes to the callers that are waiting for them.
 //! - `timers.rs`: the armed timers.
@@ -13,7 +12,6 @@
 pub(crate) mod event_loop;
 pub(crate) mod faults;
 pub(crate) mod inbox;
-pub(crate) mod link_margin;
 mod peer_work;
 pub(crate) mod pending_requests;
 mod timers;

@@ -7,12 +7,9 @@
 //! - Messages arrive in order and at most once while a link lasts. When the link breaks or the
 //!   other node stops, the messages in flight are lost, and the protocol receives
 //!   [`protocol::Input::Unreachable`].
-//! - While a long message delays other messages, the protocols on both nodes receive
-//!   [`protocol::Input::Transferring`].
-//! - A protocol can learn how much extra time long or congested links need: see
-//!   [`protocol::Protocol::set_link_margin`]. In textbook mode, that margin is always zero.
+//! - Except in textbook mode, the protocol receives the hints of a [link monitor](protocol::links).
 //! - An unreachable node is retried with exponential backoff, but only while there are messages
-//!   for it.
+//!   for it or it is one of the protocol's members.
 //! - A node from another system, version, mode, cluster or installation is rejected. So is a node
 //!   whose id or name belongs to another running node. Both nodes log the rejection. [`Hooks`] can
 //!   add more checks.
@@ -34,26 +31,27 @@
 //! # Files
 //!
 //! - `codec.rs`: encodes messages.
-//! - `delay.rs`: estimates a link's delay.
+//! - `delayed.rs`: applies injected slow links and bandwidth limits.
 //! - `handshake.rs`: accepts or rejects a node that opens a link.
 //! - `installation.rs`: distinguishes this installation's nodes from those of another.
 //! - `link.rs`: the state of the link to one peer.
+//! - `liveness.rs`: finds out which peers are reachable, for metrics and traces.
 //! - `node_list.rs`: parses the lists of nodes in settings and files.
-//! - `ping.rs`: finds out which peers are reachable, for metrics and traces.
 //! - `queue.rs`: the bounded send queue of a link.
-//! - `slow_link.rs`: reports delays and the progress of long messages, and
-//!   applies injected bandwidth limits.
+//! - `reader.rs`: reassembles and delivers the messages of a stream.
+//! - `signals.rs`: runs the link monitor, and carries its pings on a second connection.
 //! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
 
 pub mod codec;
-mod delay;
+mod delayed;
 mod handshake;
 mod installation;
 mod link;
+mod liveness;
 mod node_list;
-mod ping;
 mod queue;
-mod slow_link;
+mod reader;
+mod signals;
 #[cfg(test)]
 mod tests;
 mod typed;
@@ -62,15 +60,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use prost::Message as _;
 use prost::bytes::Bytes;
-use proto::ensemble::peers::v1 as pb;
+use proto::ensemble::peers::v1::frame::Content;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;
 use proto::ensemble::peers::v1::peer_service_server::{PeerService, PeerServiceServer};
+use proto::ensemble::peers::v1::{self as pb, Frame, Piece};
 use protocol::NodeId;
-use tokio::sync::{oneshot, watch};
+use protocol::links::PIECE_BYTES;
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -78,21 +79,22 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt as _;
 use tracing::{debug, warn};
 
-use self::codec::Frame;
+use self::delayed::{Delayed, Lane};
 use self::installation::Installation;
 use self::link::{AfterHandshake, PeerLink, StreamId};
 pub use self::node_list::{check_members, id_from_name, parse_nodes};
-use self::slow_link::Reader;
+use self::signals::micros;
 use self::typed::AnyInbox;
 pub use self::typed::Peers;
 use crate::base::shutdown::Shutdown;
 use crate::base::span::Span;
 use crate::base::status::{invalid, status_with_reason};
-use crate::client::channel::{Connector, connect_remedy, reason};
+use crate::client::channel::{Channel, Connector, connect_remedy, reason};
+use crate::context::waiting::Waiting;
 use crate::driver::faults::InjectedFaults;
-use crate::driver::link_margin::LinkMargin;
-use crate::driver::traces::{CAUSES_LIMIT, Cause, HopSpans};
-use crate::telemetry::reachability::{LOST_PERIOD, Reachability};
+use crate::driver::inbox::SharedMonitor;
+use crate::driver::traces::{CAUSES_LIMIT, HopSpans};
+use crate::telemetry::reachability::Reachability;
 use crate::telemetry::traffic::Traffic;
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
@@ -100,8 +102,8 @@ pub const MESSAGE_LIMIT: usize = 10 << 20;
 
 /// The metadata key of the encoded [`pb::Handshake`].
 const HANDSHAKE_KEY: &str = "ensemble-peer-bin";
-/// The longest message plus its protobuf field number, length, timing and trace contexts, in bytes.
-const FRAME_LIMIT: usize = MESSAGE_LIMIT + 64 + CAUSES_LIMIT * (Span::TEXT_LIMIT + 16);
+/// The longest piece plus its other fields and its trace contexts, in bytes.
+const FRAME_LIMIT: usize = PIECE_BYTES + 64 + CAUSES_LIMIT * (Span::TEXT_LIMIT + 16);
 const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
@@ -122,6 +124,11 @@ const OTHER_NODE: &str = "OTHER_NODE";
 const OTHER_IDENTITY: &str = "OTHER_IDENTITY";
 /// The two nodes belong to different installations.
 const OTHER_INSTALLATION: &str = "OTHER_INSTALLATION";
+
+/// The frames to send in a stream.
+type Frames = Pin<Box<dyn Stream<Item = Frame> + Send>>;
+/// The frames that arrive in a stream.
+type Incoming = Pin<Box<dyn Stream<Item = Result<Frame, Status>> + Send>>;
 
 /// A node, and where it accepts links.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,15 +213,24 @@ struct Shared {
     traffic: Traffic,
     reachability: Reachability,
     instance: String,
+    waiting: Waiting,
     faults: InjectedFaults,
     inbox: Box<dyn AnyInbox>,
-    /// `None` if the links are not measured.
-    margin: Option<LinkMargin>,
+    monitor: SharedMonitor,
+    /// Wakes the monitor's task before the tick that it is waiting for.
+    early_tick: Notify,
     hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
     streams: watch::Sender<Streams>,
     /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
+}
+
+/// How the links connect, and what disturbs and measures them.
+struct Network {
+    connector: Connector,
+    faults: InjectedFaults,
+    monitor: SharedMonitor,
 }
 
 /// Where the links report to, and this process's `service.instance.id`.
@@ -223,6 +239,7 @@ struct Reporting {
     traffic: Traffic,
     reachability: Reachability,
     instance: String,
+    waiting: Waiting,
 }
 
 #[derive(Default)]
@@ -258,9 +275,8 @@ impl Drop for OpenStream<'_> {
 
 impl Links {
     fn new(
-        connector: Connector,
-        Reporting { traffic, reachability, instance }: Reporting,
-        faults: InjectedFaults,
+        Network { connector, faults, monitor }: Network,
+        Reporting { traffic, reachability, instance, waiting }: Reporting,
         identity: Identity,
         is_textbook: bool,
         inbox: Box<dyn AnyInbox>,
@@ -281,8 +297,10 @@ impl Links {
             traffic,
             reachability,
             instance,
+            waiting,
             faults,
-            margin: inbox.link_margin().filter(|_| !is_textbook),
+            monitor,
+            early_tick: Notify::new(),
             inbox,
             hooks,
             links: Mutex::default(),
@@ -312,7 +330,8 @@ impl Links {
                     links.close().await;
                 }
                 () = links.close_idle_links() => (),
-                () = links.ping_periodically() => (),
+                () = links.run_monitor() => (),
+                () = links.check_periodically() => (),
             }
         });
     }
@@ -356,17 +375,15 @@ impl Links {
         links.iter().find(|(_, link)| link.peer.name == name).map(|(id, _)| *id)
     }
 
-    fn send_encoded(&self, to: NodeId, message: Bytes, spans: &HopSpans) -> bool {
+    fn send_encoded(&self, to: NodeId, data: Bytes, spans: &HopSpans) -> bool {
         let mut links = self.links();
         let Some(link) = links.get_mut(&to) else { return false };
         let traces = spans.send_to(|| link.destination());
-        let is_traced = !traces.is_empty();
+        let sent_at_us = micros(self.0.monitor.now());
+        let wants_confirmation = !traces.is_empty() && link.await_confirmation(sent_at_us, spans);
         self.dial_if_closed(link);
-        let is_queued = self.push_timed(&mut links, to, Frame { message, traces, timing: None });
-        if is_queued && is_traced {
-            self.await_acknowledgment(links.get_mut(&to).expect("the links are locked"), spans);
-        }
-        is_queued
+        let message = Piece { data, is_continued: false, sent_at_us, traces, wants_confirmation };
+        link.push(Content::Piece(message))
     }
 
     /// Opens a link to a known node if there is none, without sending a message.
@@ -471,51 +488,29 @@ impl Links {
         tokio::time::sleep(delay).await;
         let Some(peer) = self.links().get(&to).map(|link| link.peer.clone()) else { return };
         match self.open(&peer).await {
-            Ok(Some((stream, responses))) => {
-                let messages = responses.map(|response| {
-                    response.map(|pb::LinkResponse { message, traces, timing }| Frame {
-                        message,
-                        traces,
-                        timing,
-                    })
-                });
-                self.read(to, stream, messages).await;
-            }
+            Ok(Some((stream, frames))) => tokio::select! {
+                () = self.read(to, stream, frames) => (),
+                () = self.dial_signals(&peer) => (),
+            },
             Ok(None) => (),
             Err(error) => self.fail(&peer, error).await,
         }
     }
 
     /// Connects and performs the handshake. Returns `None` if the other node opened a link first.
-    async fn open(
-        &self,
-        peer: &Peer,
-    ) -> Result<Option<(StreamId, Streaming<pb::LinkResponse>)>, DialError> {
-        let Peer { id: to, address, .. } = peer;
-        let failures = self.links().get(to).map_or(0, |link| link.failures);
-        let connector = self.0.connector.starting_at(failures);
-        let margin = self.0.margin.as_ref().map(LinkMargin::current).unwrap_or_default();
-        let connecting = connector.connect(address, CONNECT_TIMEOUT + margin);
-        let channel = connecting.await.map_err(|error| DialError::from_connect(&error))?;
+    async fn open(&self, peer: &Peer) -> Result<Option<(StreamId, Incoming)>, DialError> {
+        let to = &peer.id;
+        let margin = self.0.monitor.lock().report().margin;
+        let channel = self.connect_to(peer, CONNECT_TIMEOUT + margin).await?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
         let (start, outgoing) = oneshot::channel();
-        let mut request = Request::new(AfterHandshake::Waiting(outgoing));
+        let outgoing =
+            Delayed::new(AfterHandshake::Waiting(outgoing), &self.0.faults, Lane::OutgoingData);
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
-        attach_handshake(request.metadata_mut(), &local);
-        let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
-        let response = match timeout(HANDSHAKE_TIMEOUT, client.link(request)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(status)) => return Err(DialError::from_status(&status)),
-            Err(_) => {
-                let reason =
-                    format!("{address}: the handshake timed out after {HANDSHAKE_TIMEOUT:?}");
-                return Err(DialError::Unreachable(reason));
-            }
-        };
-        let remote = read_handshake(response.metadata()).unwrap_or_default();
+        let (remote, incoming) = call(channel, peer, &local, Box::pin(outgoing)).await?;
         let checked = self.0.hooks.check_details(peer, &remote.details).await;
         checked.map_err(|status| DialError::from_status(&status))?;
         let queue =
@@ -527,7 +522,16 @@ impl Links {
         }
         // An error means that the connection has just broken, which the reader will detect.
         let is_newest = queue.map(|queue| start.send(queue)).is_some();
-        Ok(is_newest.then(|| (stream, response.into_inner())))
+        Ok(is_newest.then_some((stream, incoming)))
+    }
+
+    async fn connect_to(&self, peer: &Peer, limit: Duration) -> Result<Channel, DialError> {
+        let failures = self.links().get(&peer.id).map_or(0, |link| link.failures);
+        let connector = self.0.connector.starting_at(failures);
+        connector
+            .connect(&peer.address, limit)
+            .await
+            .map_err(|error| DialError::from_connect(&error))
     }
 
     fn handshake(&self, to: NodeId, link: u64) -> pb::Handshake {
@@ -548,6 +552,7 @@ impl Links {
             fingerprints: self.installation().fingerprints(),
             seeds: Vec::new(),
             is_probe: false,
+            is_for_signals: false,
             instance: self.0.instance.clone(),
             details: self.0.hooks.details(to),
         }
@@ -559,7 +564,10 @@ impl Links {
         self.installation().mark_contacted(node);
         if let Some(link) = self.links().get_mut(&node) {
             link.incarnation = Some(remote.incarnation);
-            self.start_pinging(link, &remote.instance);
+            link.set_instance(&remote.instance);
+            if link.is_open() {
+                self.0.monitor.lock().open(node);
+            }
         }
         self.merge_fingerprints(node, &remote.fingerprints);
     }
@@ -576,17 +584,17 @@ impl Links {
         if new.is_empty() {
             return;
         }
-        let message = codec::encode_fingerprints(&new);
+        let content = Content::Fingerprints(pb::Fingerprints { hashes: new });
         for link in self.links().values_mut().filter(|link| link.is_open() && link.peer.id != from)
         {
-            link.push(codec::plain_frame(message.clone()));
+            link.push(content.clone());
         }
     }
 
     fn share_fingerprints_since(&self, to: NodeId, sent: &[u64]) {
         let known = self.installation().fingerprints();
         if let Some(link) = self.links().get_mut(&to).filter(|_| known != sent) {
-            link.push(codec::plain_frame(codec::encode_fingerprints(&known)));
+            link.push(Content::Fingerprints(pb::Fingerprints { hashes: known }));
         }
     }
 
@@ -624,69 +632,6 @@ impl Links {
         }
         self.0.inbox.put_unreachable(peer.id).await;
     }
-
-    /// Delivers messages until the link closes or breaks.
-    async fn read(
-        &self,
-        from: NodeId,
-        stream: StreamId,
-        messages: impl Stream<Item = Result<Frame, Status>> + Unpin,
-    ) {
-        let _open = OpenStream::new(&self.0.streams);
-        let link =
-            |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
-        let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
-        debug!(peer = name, "linked");
-        let traffic = self.0.traffic.to(&name);
-        let mut messages = Reader::new(self, from, messages);
-        let mut is_peer_stopping = false;
-        let result = loop {
-            let Frame { message, traces, .. } = match messages.next().await {
-                Some(Ok(frame)) => frame,
-                Some(Err(status)) => break Err(status),
-                None => break Ok(()),
-            };
-            if is_replaced.load(Ordering::Relaxed) {
-                break Ok(());
-            }
-            used.store(true, Ordering::Relaxed);
-            traffic.count_received(message.len());
-            if message == link::STOPPING {
-                is_peer_stopping = true;
-                continue;
-            }
-            if message == slow_link::PROGRESS {
-                self.on_progress(from).await;
-                continue;
-            }
-            if let Some(fingerprints) = codec::decode_fingerprints(&message) {
-                self.merge_fingerprints(from, &fingerprints);
-                continue;
-            }
-            match self.0.inbox.put_message(from, &message, Cause::received(&traces)).await {
-                Ok(true) => (),
-                Ok(false) => break Ok(()),
-                // The other node may run a newer version.
-                Err(error) => debug!(from = name, %error, "ignored an unknown message"),
-            }
-        };
-        let has_broken = result.is_err();
-        let is_current =
-            self.links().get_mut(&from).is_some_and(|link| link.end(stream, has_broken));
-        match &result {
-            Ok(()) => debug!(peer = name, stops = is_peer_stopping, "link closed"),
-            Err(status) if is_current && !is_peer_stopping => {
-                warn!(peer = name, reason = reason(status), "link broken");
-                if let Some(link) = self.links().get_mut(&from).filter(|link| !link.is_open()) {
-                    self.report_unreachable(link, "its link broke", LOST_PERIOD);
-                }
-            }
-            Err(_) => (),
-        }
-        if is_current && (is_peer_stopping || has_broken) {
-            self.0.inbox.put_unreachable(from).await;
-        }
-    }
 }
 
 /// The status with which a node rejects a link. `reason` is a constant such as `OTHER_CLUSTER`.
@@ -715,6 +660,39 @@ impl DialError {
     }
 }
 
+/// Wraps frames in requests. A closure would keep the compiler from proving that a call is `Send`.
+struct Requests(Frames);
+
+impl Stream for Requests {
+    type Item = pb::LinkRequest;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let frame = ready!(self.0.as_mut().poll_next(context));
+        Poll::Ready(frame.map(|frame| pb::LinkRequest { frame: Some(frame) }))
+    }
+}
+
+/// Opens a stream in which to send `outgoing`. Returns the peer's handshake and its frames.
+async fn call(
+    channel: Channel,
+    peer: &Peer,
+    handshake: &pb::Handshake,
+    outgoing: Frames,
+) -> Result<(pb::Handshake, Incoming), DialError> {
+    let mut request = Request::new(Requests(outgoing));
+    attach_handshake(request.metadata_mut(), handshake);
+    let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
+    let Ok(response) = timeout(HANDSHAKE_TIMEOUT, client.link(request)).await else {
+        let reason =
+            format!("{}: the handshake timed out after {HANDSHAKE_TIMEOUT:?}", peer.address);
+        return Err(DialError::Unreachable(reason));
+    };
+    let response = response.map_err(|status| DialError::from_status(&status))?;
+    let remote = read_handshake(response.metadata()).unwrap_or_default();
+    let frames = response.into_inner().map(|response| Ok(response?.frame.unwrap_or_default()));
+    Ok((remote, Box::pin(frames)))
+}
+
 fn attach_handshake(metadata: &mut MetadataMap, handshake: &pb::Handshake) {
     metadata.insert_bin(HANDSHAKE_KEY, MetadataValue::from_bytes(&handshake.encode_to_vec()));
 }
@@ -736,8 +714,11 @@ impl PeerService for Links {
             invalid(HANDSHAKE_KEY, "must be a valid handshake; only peers can use this service")
         })?;
         let from = NodeId(remote.node);
-        let respond = |responses: Self::LinkStream| {
-            let mut response = Response::new(responses);
+        let incoming: Incoming =
+            Box::pin(request.into_inner().map(|request| Ok(request?.frame.unwrap_or_default())));
+        let respond = |frames: Frames| {
+            let responses = frames.map(|frame| Ok(pb::LinkResponse { frame: Some(frame) }));
+            let mut response = Response::new(Box::pin(responses) as Self::LinkStream);
             attach_handshake(response.metadata_mut(), &self.handshake(from, remote.link));
             Ok(response)
         };
@@ -745,6 +726,9 @@ impl PeerService for Links {
         self.check_installation(&remote).inspect_err(log_rejection)?;
         if remote.is_probe {
             return respond(Box::pin(tokio_stream::empty()));
+        }
+        if remote.is_for_signals {
+            return respond(Box::pin(self.accept_signals(&remote, incoming)?));
         }
         let stream = StreamId { number: remote.link, opened_by: from };
         let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
@@ -760,16 +744,13 @@ impl PeerService for Links {
             return Err(rejection(ALREADY_LINKED, "a newer link already exists".to_owned()));
         };
         self.record_link(from, &remote);
-        let messages = request.into_inner();
         let peers = self.clone();
         tokio::spawn(async move {
             if may_have_lost_messages {
                 peers.0.inbox.put_unreachable(from).await;
             }
-            peers.read(from, stream, messages).await;
+            peers.read(from, stream, incoming).await;
         });
-        respond(Box::pin(queue.map(|Frame { message, traces, timing }| {
-            Ok(pb::LinkResponse { message, traces, timing })
-        })))
+        respond(Box::pin(Delayed::new(queue, &self.0.faults, Lane::OutgoingData)))
     }
 }

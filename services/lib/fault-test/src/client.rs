@@ -3,6 +3,7 @@
 
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
@@ -28,6 +29,8 @@ pub struct Client {
     pub number: u64,
     /// The source of all its random choices, so that the seed determines them.
     pub random: StdRng,
+    /// The only node that it knows, if it times that node during a slow fault.
+    pub(crate) only_node: Option<Node>,
     frontend: Arc<dyn Frontend>,
     recorder: Arc<Recorder>,
     interval: Interval,
@@ -55,7 +58,7 @@ impl Client {
         let mut interval = interval_at(first, period);
         // After an outage, a client does not send everything that it has missed.
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { number, random, frontend, recorder, interval, is_stopped }
+        Self { number, random, only_node: None, frontend, recorder, interval, is_stopped }
     }
 
     /// Creates another client with an unused number, for work that runs at the same time as that of
@@ -107,9 +110,12 @@ impl Client {
         self.recorder.history()
     }
 
-    /// The nodes of a role such as `chord-node`, or of all roles of a system such as `raft`.
+    /// The nodes of a role such as `chord-node`, or of all roles of a system such as `raft`. The
+    /// extra clients that time the healthy nodes during a slow fault see only one node each.
     pub fn nodes(&self, role: &str) -> Vec<Node> {
-        self.frontend.nodes(role)
+        let mut nodes = self.frontend.nodes(role);
+        nodes.retain(|node| self.only_node.as_ref().is_none_or(|only| only == node));
+        nodes
     }
 
     /// The addresses of a role's nodes, as `host:port`, rotated so that clients start at different
@@ -164,6 +170,17 @@ impl Client {
     /// Whether the nemesis adds and removes nodes in this run.
     pub fn is_size_changing(&self) -> bool {
         self.recorder.is_size_changing
+    }
+
+    /// Whether the test is timing requests for a slow fault. Meanwhile, a client must not begin
+    /// anything that holds up the others or undoes the fault, such as a leadership transfer.
+    pub fn is_measuring_latency(&self) -> bool {
+        self.recorder.is_measuring_latency.load(Ordering::Relaxed)
+    }
+
+    /// The time since the test began.
+    pub fn elapsed(&self) -> Duration {
+        Duration::from_micros(self.recorder.elapsed_us())
     }
 
     /// How long one operation may take, retries included. It is shorter than most outages, so that

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use history::FaultKind;
+use history::{FaultKind, Operation};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::sizes::MinimumSize;
 pub struct NemesisConfig {
     /// The role of the target nodes, such as `chord-node`, or a system for all its roles.
     pub role: &'static str,
-    /// The faults of a default run.
+    /// The faults of a default run, apart from `slow`, which [`Self::is_timed`] adds.
     pub kinds: &'static [FaultKind],
     /// The faults and guarantees that do not apply to a small cluster.
     pub minimum_sizes: &'static [MinimumSize],
@@ -30,6 +30,9 @@ pub struct NemesisConfig {
     /// or partitioned. If so, a long fault of that kind lasts until they do. The input of each
     /// operation must name its `node`.
     pub fails_over: bool,
+    /// Selects the operations that must succeed quickly at the healthy nodes while one node is
+    /// slow. A system that makes no such promise has `None`, and gets no slow fault.
+    pub is_timed: Option<fn(&Operation) -> bool>,
     /// The timing of a default run.
     pub timing: Timing,
     /// The timing of a run with `--quick`, in which the nodes have shorter timeouts.
@@ -72,9 +75,15 @@ impl NemesisConfig {
             is_target: |_| false,
             is_recovered: |_| Ok(true),
             fails_over: false,
+            is_timed: None,
             timing: Timing::with_long_fault(Duration::from_secs(5)),
             quick_timing: Timing::with_long_fault(Duration::from_millis(1_500)),
         }
+    }
+
+    /// All faults of a default run.
+    pub fn default_kinds(&self) -> Vec<FaultKind> {
+        self.kinds.iter().copied().chain(self.is_timed.map(|_| FaultKind::Slow)).collect()
     }
 
     /// Returns the size that a fault needs, if the cluster is smaller than that.

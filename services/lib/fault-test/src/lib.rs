@@ -22,6 +22,7 @@ mod report;
 mod run;
 mod schedule;
 mod sizes;
+mod slow_node;
 mod test_run;
 
 use std::fmt::{self, Debug};
@@ -43,7 +44,7 @@ pub use self::progress::check_progress;
 pub use self::recorder::STALE_READ;
 pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
-pub use self::schedule::{Episode, Groups, Schedule};
+pub use self::schedule::{Episode, Groups, Schedule, SlowLink};
 pub use self::sizes::MinimumSize;
 pub use self::test_run::{Figure, INTERRUPTED, Outage, TestRun};
 

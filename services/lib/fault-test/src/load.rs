@@ -17,7 +17,7 @@ use crate::recorder::Recorder;
 
 /// The time for the last operations. It is long, because an operation that is cut off may violate
 /// a guarantee of progress.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for the work of [`Workload::finish`].
 const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -138,11 +138,11 @@ impl Nemesis<'_> {
         self.cluster.frontend().nodes(self.config.role)
     }
 
-    fn choose(&mut self, kind: FaultKind) -> Groups<Node> {
+    pub(crate) fn choose(&mut self, kind: FaultKind) -> Groups<Node> {
         let targets = self.observer.targets();
         let mut hit = self.schedule.order(&self.nodes(), |node| targets.contains(&node.service));
-        if kind == FaultKind::Stall {
-            // A stalled disk is barely noticeable unless it is the leader's.
+        if kind == FaultKind::Stall || kind == FaultKind::Slow && self.schedule.is_first_round() {
+            // A stalled disk or a slow link does the most harm if it is the leader's.
             hit.sort_by_key(|node| !targets.contains(&node.service));
         }
         let max_faulty = (self.config.max_faulty)(hit.len());
@@ -155,6 +155,16 @@ impl Nemesis<'_> {
 
     async fn begin(&mut self, kind: FaultKind, duration: Duration) {
         let groups = self.choose(kind);
+        self.begin_at(kind, &groups, duration).await;
+    }
+
+    /// Injects a fault into these nodes. [`Self::heal`] ends it.
+    pub(crate) async fn begin_at(
+        &mut self,
+        kind: FaultKind,
+        groups: &Groups<Node>,
+        duration: Duration,
+    ) {
         let fault = Fault {
             kind,
             nodes: services(&groups.hit),
@@ -176,7 +186,7 @@ impl Nemesis<'_> {
         });
         self.faults.push(fault);
         self.mark_faulty_nodes();
-        let result = self.inject(kind, &groups, duration).await;
+        let result = self.inject(kind, groups, duration).await;
         self.newest().is_injected = true;
         if let Err(problem) = result {
             self.report(self.faults.len() - 1, format!("{problem:#}"));
@@ -193,8 +203,9 @@ impl Nemesis<'_> {
         groups: &Groups<Node>,
         duration: Duration,
     ) -> anyhow::Result<()> {
-        let Groups { hit, others, direction, .. } = groups;
-        let for_ms = u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+        let Groups { hit, others, direction, slow_link, .. } = groups;
+        let [for_ms, delay_ms, ramp_ms] = [duration, slow_link.delay, slow_link.ramp]
+            .map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX));
         match kind {
             FaultKind::Kill | FaultKind::KillAll => self.kill(hit).await,
             FaultKind::Restart | FaultKind::RestartAll => self.stop(hit).await,
@@ -219,6 +230,7 @@ impl Nemesis<'_> {
             FaultKind::Delay => self.request(hit, DELAY).await,
             FaultKind::Loss => self.request(hit, LOSS).await,
             FaultKind::Bandwidth => self.request(hit, BANDWIDTH).await,
+            FaultKind::Slow => self.request(hit, Injection::Slow { delay_ms, ramp_ms }).await,
             FaultKind::Scale | FaultKind::UnsafeRemoval | FaultKind::Move => {
                 self.resize(kind).await
             }

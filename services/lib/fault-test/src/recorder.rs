@@ -1,6 +1,6 @@
 //! Records a test's history in real time.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ pub(crate) struct Recorder {
     pub(crate) run: String,
     /// Whether the nemesis will add and remove nodes.
     pub(crate) is_size_changing: bool,
+    /// Whether the test is timing requests for a slow fault, or is about to.
+    pub(crate) is_measuring_latency: AtomicBool,
     started: Instant,
     clients: AtomicU64,
     operations: Mutex<Vec<Operation>>,
@@ -27,6 +29,7 @@ impl Recorder {
         Self {
             run: format!("{:x}", chassis::seed()),
             is_size_changing: false,
+            is_measuring_latency: AtomicBool::new(false),
             started: Instant::now(),
             clients: AtomicU64::new(0),
             operations: Mutex::default(),
@@ -91,6 +94,13 @@ impl Recorder {
             recent.filter(|operation| !except.iter().any(|other| other == node(operation)));
         let successes: Vec<_> = others.map(|operation| operation.response().is_some()).collect();
         successes.split(|has_succeeded| !has_succeeded).any(|streak| count <= streak.len())
+    }
+
+    /// Selects from the operations so far and their indexes, without copying the history.
+    pub(crate) fn filter_map<T>(&self, select: impl Fn(usize, &Operation) -> Option<T>) -> Vec<T> {
+        let operations = self.operations();
+        let indexed = operations.iter().enumerate();
+        indexed.filter_map(|(index, operation)| select(index, operation)).collect()
     }
 
     pub(crate) fn elapsed_us(&self) -> u64 {

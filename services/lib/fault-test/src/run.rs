@@ -15,7 +15,8 @@ use crate::load::Load;
 use crate::nemesis::{Cluster, Nemesis};
 use crate::observer::Observer;
 use crate::recorder::{Recorder, microseconds};
-use crate::schedule::Schedule;
+use crate::schedule::{Episode, Schedule};
+use crate::slow_node::SlowNodeCheck;
 use crate::test_run::TestRun;
 
 /// The longest wait for a healed system to recover.
@@ -106,7 +107,7 @@ pub async fn run(
         resized: None,
         scale_failure: None,
     };
-    let mut test = Test { options, size, nemesis, stuck: None, failovers: 0, outage: None };
+    let mut test = Test::new(workload, options, size, nemesis);
     let mut interrupted = std::pin::pin!(interrupted);
     let end = tokio::select! {
         () = &mut interrupted => Ok(true),
@@ -115,7 +116,7 @@ pub async fn run(
         failure = load.failure() => Err(failure),
     };
     let is_full = recorder.is_full();
-    test.nemesis.heal().await;
+    test.end_faults().await;
     let is_cut_short = end?;
     on_progress(Progress::Healed);
     if test.stuck.is_none() && test.recover().await && !is_cut_short {
@@ -126,7 +127,7 @@ pub async fn run(
     }
     sleep(FINAL_LOAD_TIME).await;
     let failover = test.failover_result();
-    let (recovery, faults) = test.finish();
+    let (shared_results, faults) = test.finish();
     recorder.set_faults(faults);
     let (history, problem) = load.end_anyway(workload).await;
     let ended_us = recorder.elapsed_us();
@@ -134,7 +135,7 @@ pub async fn run(
     let mut results = (workload.check)(&history);
     results.extend(failover.into_iter().chain(observed));
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
-    results.extend(recovery);
+    results.extend(shared_results);
     results.retain(|CheckResult { id, title, .. }| {
         let Some(minimum) = workload.nemesis.excludes_guarantee(id, size) else { return true };
         not_checked.push(format!("\"{title}\" is not promised at this size. It {minimum}"));
@@ -206,9 +207,20 @@ struct Test<'a> {
     failovers: usize,
     /// The first fault during which they have not.
     outage: Option<String>,
+    slow_node: SlowNodeCheck<'a>,
 }
 
-impl Test<'_> {
+impl<'a> Test<'a> {
+    fn new(
+        workload: &'a Workload,
+        options: &'a Options,
+        size: usize,
+        nemesis: Nemesis<'a>,
+    ) -> Self {
+        let slow_node = SlowNodeCheck::new(workload, nemesis.recorder.clone());
+        Self { options, size, nemesis, stuck: None, failovers: 0, outage: None, slow_node }
+    }
+
     fn is_promised(&self, guarantee: &str) -> bool {
         self.nemesis.config.excludes_guarantee(guarantee, self.size).is_none()
     }
@@ -239,20 +251,65 @@ impl Test<'_> {
         let _ = timeout(length, rounds).await;
     }
 
+    /// Ends an episode, which may have been cut short at any point.
+    async fn end_faults(&mut self) {
+        self.nemesis.heal().await;
+        self.slow_node.stop_clients().await;
+    }
+
     /// Returns whether the system has recovered from each fault.
     async fn run_round(&mut self, kinds: &[FaultKind]) -> bool {
         for episode in self.nemesis.schedule.round(kinds) {
-            sleep(episode.pause).await;
-            self.nemesis.run(episode).await;
-            if episode.overlap.is_none() && self.options.timing.long_fault <= episode.duration {
-                self.wait_for_failover().await;
-            }
-            self.nemesis.heal().await;
-            if !self.recover().await {
+            let has_recovered = if episode.kind == FaultKind::Slow {
+                self.run_slow_episode(episode).await
+            } else {
+                self.run_episode(episode).await
+            };
+            if !has_recovered {
                 return false;
             }
         }
         true
+    }
+
+    async fn run_episode(&mut self, episode: Episode) -> bool {
+        sleep(episode.pause).await;
+        self.nemesis.run(episode).await;
+        if episode.overlap.is_none() && self.options.timing.long_fault <= episode.duration {
+            self.wait_for_failover().await;
+        }
+        self.nemesis.heal().await;
+        self.recover().await
+    }
+
+    /// Keeps a node slow until the others have been timed, and then kills it if their latency has
+    /// to be compared. Returns whether the system has recovered.
+    async fn run_slow_episode(&mut self, episode: Episode) -> bool {
+        self.slow_node.announce();
+        sleep(episode.pause).await;
+        let groups = self.nemesis.choose(FaultKind::Slow);
+        let frontend = self.nemesis.cluster.frontend();
+        self.slow_node.start_clients(&frontend, &groups.others, &mut self.nemesis.schedule.random);
+        let index = self.nemesis.faults.len();
+        self.nemesis.begin_at(FaultKind::Slow, &groups, episode.duration).await;
+        let slow = self.slow_node.measure(groups.slow_link.ramp).await;
+        self.nemesis.heal().await;
+        if let Some(slow) = slow.filter(|_| self.nemesis.faults[index].problem.is_none()) {
+            let mut dead = None;
+            if slow.needs_baseline() {
+                // The slow node's own clients get their turn between the two faults.
+                if !self.recover().await {
+                    return false;
+                }
+                sleep(episode.pause).await;
+                self.nemesis.begin_at(FaultKind::Kill, &groups, episode.duration).await;
+                dead = self.slow_node.measure(Duration::ZERO).await;
+                self.nemesis.heal().await;
+            }
+            self.slow_node.record(&self.nemesis.faults[index], slow, dead);
+        }
+        self.slow_node.stop_clients().await;
+        self.recover().await
     }
 
     /// Prolongs a fault that the system tolerates until the other nodes serve all requests. The
@@ -347,8 +404,10 @@ impl Test<'_> {
         let _ = timeout(SETTLE_TIMEOUT, waiting).await;
     }
 
-    /// Returns the recovery check's result (`None` in a test without faults) and the faults.
-    fn finish(self) -> (Option<CheckResult>, Vec<Fault>) {
+    /// Returns the results of the slow node and recovery checks, if they apply, and the faults.
+    fn finish(self) -> (Vec<CheckResult>, Vec<Fault>) {
+        let has_slow_fault = self.options.kinds.contains(&FaultKind::Slow);
+        let mut results = Vec::from_iter(has_slow_fault.then(|| self.slow_node.result()));
         let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
         let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
         let title = "The system recovers from every fault";
@@ -360,6 +419,7 @@ impl Test<'_> {
             Some(reason) if self.nemesis.faults.is_empty() => result(None).inconclusive(reason),
             stuck => result(stuck.map(|reason| Violation { reason, operations: Vec::new() })),
         };
-        (applies.then_some(CheckResult { limit: RECOVERY_LIMIT, ..result }), self.nemesis.faults)
+        results.extend(applies.then_some(CheckResult { limit: RECOVERY_LIMIT, ..result }));
+        (results, self.nemesis.faults)
     }
 }

@@ -4,6 +4,7 @@
 //! The schedule consists of rounds. Each round injects every kind of fault once, plus a network
 //! fault that overlaps with a process fault.
 
+use std::fmt;
 use std::time::Duration;
 
 use chassis::client::inject::Direction;
@@ -36,6 +37,17 @@ pub struct Groups<T> {
     pub bridge: Option<T>,
     /// The blocked messages, as the nodes in `hit` see them.
     pub direction: Direction,
+    /// For a slow fault, what happens to the node's links.
+    pub slow_link: SlowLink,
+}
+
+/// A delay on all of a node's links.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SlowLink {
+    /// The final delay in each direction.
+    pub delay: Duration,
+    /// How long the delay takes to grow from zero.
+    pub ramp: Duration,
 }
 
 /// Draws faults from a seed.
@@ -79,7 +91,9 @@ impl Schedule {
             let duration = if is_long { self.long + short / 2 } else { short };
             episodes.push(Episode { pause, kind: *kind, duration, overlap: None });
         }
-        let outer = self.draw_kind(kinds, FaultKind::is_network_fault);
+        // A second fault would spoil the measurement that comes with a slow fault.
+        let outer =
+            self.draw_kind(kinds, |kind| kind.is_network_fault() && kind != FaultKind::Slow);
         let overlap = self.draw_kind(kinds, |kind| {
             matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Scale)
         });
@@ -104,6 +118,22 @@ impl Schedule {
 
     pub(crate) fn draw_short(&mut self) -> Duration {
         self.random.random_range(self.short / 2..=self.short * 3 / 2)
+    }
+
+    pub(crate) fn is_first_round(&self) -> bool {
+        self.rounds == 1
+    }
+
+    /// In the first round, the delay grows gradually, because a timeout that adapts to it then
+    /// never expires. Later rounds try any delay from 10 ms to 5 s, half of them at once.
+    fn draw_slow_link(&mut self) -> SlowLink {
+        let ramp = self.random.random_range(8 * self.short..=10 * self.short);
+        if self.is_first_round() {
+            return SlowLink { delay: ramp.mul_f64(self.random.random_range(0.1..0.2)), ramp };
+        }
+        // Each order of magnitude is equally likely.
+        let delay = Duration::from_millis(10).mul_f64(500_f64.powf(self.random.random()));
+        SlowLink { delay, ramp: if self.random.random() { ramp } else { Duration::ZERO } }
     }
 
     /// Returns the nodes in a random order. Half of the time the first one is a target.
@@ -131,13 +161,13 @@ impl Schedule {
             | FaultKind::Move => count,
             // These depend on the numbers of the nodes, so the nemesis chooses them itself.
             FaultKind::Scale | FaultKind::UnsafeRemoval => 0,
-            FaultKind::Stall => 1,
+            FaultKind::Stall | FaultKind::Slow => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
             FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
                 self.group_size(max_faulty)
             }
             // Guarantees of progress apply to the others while one node is faulty.
-            FaultKind::OneWayPartition if self.rounds == 1 => 1,
+            FaultKind::OneWayPartition if self.is_first_round() => 1,
             FaultKind::Partition | FaultKind::OneWayPartition => self.group_size(count / 2),
             FaultKind::Bridge => (count - 1) / 2,
             FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth | FaultKind::Duplication => {
@@ -151,7 +181,9 @@ impl Schedule {
             (FaultKind::OneWayPartition, false) => Direction::Out,
             _ => Direction::Both,
         };
-        Groups { hit, others, bridge, direction }
+        let slow_link =
+            if kind == FaultKind::Slow { self.draw_slow_link() } else { SlowLink::default() };
+        Groups { hit, others, bridge, direction, slow_link }
     }
 
     /// Draws the size of a group of 1 to `max` nodes. The largest size is the most frequent.
@@ -176,10 +208,23 @@ impl<T> Groups<T> {
             (None, Direction::In) => format!("no messages to {left}"),
             (None, Direction::Out) => format!("no messages from {left}"),
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
+            _ if kind == FaultKind::Slow => format!("{left}, {}", self.slow_link),
             _ if kind == FaultKind::Damage => format!("a file of {}", list(&self.hit[..1])),
             _ if kind == FaultKind::Scale => "nodes leave and join".to_owned(),
             _ if kind == FaultKind::UnsafeRemoval => "node 3, while node 2 of 3 is dead".to_owned(),
             _ => left,
+        }
+    }
+}
+
+/// Such as `2500 ms each way within 18 s`.
+impl fmt::Display for SlowLink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ms each way", self.delay.as_millis())?;
+        if self.ramp.is_zero() {
+            Ok(())
+        } else {
+            write!(f, " within {:.0} s", self.ramp.as_secs_f64())
         }
     }
 }

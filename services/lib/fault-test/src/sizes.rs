@@ -44,6 +44,14 @@ impl MinimumSize {
         reason: "one node connects two groups",
     };
 
+    /// The size at which a majority can leave a slow node behind.
+    pub const SLOW: Self = Self {
+        nodes: 3,
+        faults: &[FaultKind::Slow],
+        guarantees: &[],
+        reason: "the other nodes must form a majority",
+    };
+
     /// The size at which a system without disks keeps its data when a process ends.
     pub const SURVIVOR: Self = Self {
         nodes: 2,

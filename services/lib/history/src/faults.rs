@@ -42,6 +42,8 @@ pub enum FaultKind {
     Loss,
     /// Limits the links to some nodes to 1 Mbit/s
     Bandwidth,
+    /// Slows one node's links by up to 5 s each way, until the other nodes have been timed
+    Slow,
     /// Duplicates 30% of some nodes' messages
     Duplication,
     /// Removes and adds nodes with `ensemble scale`, killing that command at random points
@@ -137,6 +139,7 @@ impl FaultKind {
                 | Self::Delay
                 | Self::Loss
                 | Self::Bandwidth
+                | Self::Slow
                 | Self::Duplication
         )
     }

@@ -254,6 +254,7 @@ export function activeFaults(each, now) {
   if (number(faults.bandwidth) > 0) {
     all.push(["delay", `limited to ${number(faults.bandwidth) / 1000} Mbit/s`]);
   }
+  if (number(faults.slow) > 0) all.push(["delay", `slowed by up to ${number(faults.slow)} ms`]);
   if (faults.stalled === true) all.push(["pause", "disk stalled"]);
   return all;
 }

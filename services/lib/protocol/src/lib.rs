@@ -5,6 +5,7 @@
 //! runs it in production, and the `simulator` runs the same value with simulated faults. The
 //! dependencies in `Cargo.toml` guarantee that a protocol does no I/O.
 
+pub mod links;
 pub mod trace;
 mod write_queue;
 
@@ -13,10 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::links::LinkReport;
 pub use self::write_queue::WriteQueue;
-
-/// The shortest time between two [`Input::Transferring`] about one direction of a link.
-pub const TRANSFER_HINT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Identifies a member of a system. It never changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -64,8 +63,9 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// The state that observers see, such as role, term, neighbors and queue.
     type View: Clone + Debug + PartialEq + Serialize + Send;
 
-    /// Whether the host should measure the links, and call [`Self::set_link_margin`].
-    const USES_LINK_MARGIN: bool = false;
+    /// Whether the protocol uses [`Self::on_resume`], [`Self::set_links`] or
+    /// [`Input::Transferring`]. If not, the simulator saves the work of producing these hints.
+    const USES_HINTS: bool = false;
 
     /// Processes one input at `now`, the time since the driver started. Appends the effects to
     /// `out` in the order in which they must be performed.
@@ -80,13 +80,23 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// and safety must not depend on it.
     fn on_resume(&mut self, _duration: Duration) {}
 
-    /// Reports, before the next step, how much longer than usual a healthy peer may stay silent,
-    /// because this node's links are long or congested. A protocol adds the margin to the timeouts
-    /// after which it suspects a peer or sends a message again.
+    /// Reports, before the next step, what the host has measured on this node's links. A new report
+    /// comes about twice per second, except in textbook mode.
     ///
-    /// The margin starts at zero, and stays there on a local network. It is only a hint, so safety
-    /// must not depend on it: never add it to a lease.
-    fn set_link_margin(&mut self, _margin: Duration) {}
+    /// The report is only a hint, so safety must not depend on it: never add its margin to a lease.
+    fn set_links(&mut self, _report: &LinkReport) {}
+
+    /// Returns the nodes of which this node needs a majority, with or without itself. The host
+    /// keeps links to them open. If the list is empty, all peers that respond count instead.
+    fn members(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    /// Returns how many round trips a request may make over one node's links. The more there are,
+    /// the shorter the delay at which that node counts as slow.
+    fn round_trips_per_request(&self) -> u32 {
+        2
+    }
 
     /// Returns the current view.
     fn view(&self) -> Self::View;
@@ -106,9 +116,9 @@ pub enum Input<P: Protocol> {
     /// The link to this peer broke or could not be established, so earlier messages may be lost.
     /// This is only a hint that lets a protocol give up early: it may never arrive.
     Unreachable(NodeId),
-    /// A long message to or from this peer is making progress, and other messages wait behind it.
-    /// This is only a hint that lets a protocol be patient with a peer behind a slow link. It
-    /// repeats about every [`TRANSFER_HINT_INTERVAL`] while the message is under way.
+    /// Messages to or from this peer are queued behind bulk data, which is making progress. This is
+    /// only a hint that lets a protocol be patient with the peer. It repeats about every 20 ms for
+    /// as long as the queue lasts.
     Transferring(NodeId),
     /// This many more records of [`Effect::Write`] are durable.
     Synced(usize),

@@ -9,7 +9,9 @@
 //!
 //! - **Messages** may be lost, duplicated, delayed and reordered, but not altered or forged. They
 //!   may arrive after their sender has crashed or their receiver has restarted.
-//! - **A slow link** carries one message at a time ([`set_bandwidth`](Simulator::set_bandwidth)).
+//! - **A link with limited bandwidth** carries one message at a time.
+//! - **Hints** come from the same [`LinkMonitor`](protocol::links::LinkMonitor) as in a real node.
+//!   With [`FaultProfile::false_hint`], some of them are wrong.
 //! - **A partition** blocks each direction of a link separately, including messages in flight.
 //! - **A crash** happens between two effects of a step: only the effects before the crash are
 //!   performed. Timers, memory and queued inputs are lost. The next incarnation gets a new seed,
@@ -18,9 +20,9 @@
 //!   Timers are not held back. The node continues to process inputs, and the resulting records
 //!   share the next sync. After a crash, any prefix of the unsynced records may survive. With
 //!   [`set_torn_write`](Simulator::set_torn_write), part of the next record may survive too.
-//! - **A paused node** receives everything late, after it resumes. Timers may then fire before
-//!   earlier messages are processed. Until the node resumes, a crash may lose the records that are
-//!   being synced.
+//! - **A paused node** receives everything late, after it resumes. If it uses hints, it is told of
+//!   the pause and its timers are postponed. Otherwise they may fire before earlier messages are
+//!   processed. Until the node resumes, a crash may lose the records that are being synced.
 //! - **A node's clock** starts from zero in each incarnation and drifts as the fault profile
 //!   allows.
 //!
@@ -43,6 +45,7 @@
 //!
 //! - `cluster.rs`, `envelope.rs`, `bandwidth.rs`: the event queue and the network.
 //! - `fault_profile.rs`, `faults.rs`: which faults happen, and how they are injected.
+//! - `hints.rs`: runs each node's link monitor, and gives the protocols their hints.
 //! - `hold.rs`: messages that stay in flight until their receiver is ready.
 //! - `member.rs`, `clock.rs`, `disk.rs`: the state of a node.
 //! - `durability.rs`: syncs, and the loss of records in a crash.
@@ -57,6 +60,7 @@ mod durability;
 mod envelope;
 mod fault_profile;
 mod faults;
+mod hints;
 mod hold;
 mod journal;
 mod member;
@@ -71,10 +75,13 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use self::bandwidth::Bandwidth;
+pub(crate) use self::bandwidth::USUAL_SIZE;
 use self::clock::Clock;
 pub use self::counts::Counts;
 pub use self::envelope::{Envelope, MessageId};
 pub use self::fault_profile::FaultProfile;
+use self::faults::Slowdown;
+use self::hints::Monitors;
 use self::hold::Hold;
 pub use self::journal::{Change, DropReason, NodeStatus};
 pub use self::member::CrashPoint;
@@ -107,7 +114,12 @@ pub struct Simulator<P: Protocol> {
     partitions: BTreeSet<(NodeId, NodeId)>,
     /// The links that have a latency of their own.
     latencies: LiteMap<(NodeId, NodeId), Duration>,
-    bandwidth: Option<Bandwidth<P>>,
+    /// The nodes whose links all have an extra delay.
+    slowdowns: BTreeMap<NodeId, Slowdown>,
+    /// The nodes whose links all lose messages, with the probability.
+    losses: BTreeMap<NodeId, f64>,
+    bandwidth: Bandwidth<P>,
+    monitors: Monitors,
     hold: Hold<P>,
     /// The messages that wait for their receiver's next step.
     held: Vec<Envelope<P::Message>>,
@@ -185,7 +197,10 @@ impl<P: Protocol> Simulator<P> {
             profile: FaultProfile::reliable(),
             partitions: BTreeSet::new(),
             latencies: LiteMap::new(),
-            bandwidth: None,
+            slowdowns: BTreeMap::new(),
+            losses: BTreeMap::new(),
+            bandwidth: Bandwidth::default(),
+            monitors: Monitors::new(seed, P::USES_HINTS),
             hold: |_, _, _| Some(Duration::ZERO),
             held: Vec::new(),
             counts: Counts::default(),
@@ -216,7 +231,12 @@ impl<P: Protocol> Simulator<P> {
     /// Advances the simulation until a node processes an input or completes a sync. Returns `None`
     /// when the time `until` is reached.
     pub fn step_until(&mut self, until: Duration) -> Option<Step<P>> {
-        while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= until) {
+        loop {
+            self.run_monitors(until);
+            let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= until)
+            else {
+                break;
+            };
             let ((at, _), event) = entry.remove_entry();
             self.advance_to(at);
             let step = match *event {
@@ -251,7 +271,8 @@ impl<P: Protocol> Simulator<P> {
 
     /// Whether something happens before the time advances.
     pub(crate) fn has_due_event(&self) -> bool {
-        self.events.first_key_value().is_some_and(|((at, _), _)| *at <= self.now)
+        let next = self.events.keys().next().map(|(at, _)| *at);
+        next.into_iter().chain(self.monitors.next_time()).any(|at| at <= self.now)
     }
 
     /// When something next happens. A timer that is no longer armed doesn't count.
@@ -366,7 +387,6 @@ impl<P: Protocol> Simulator<P> {
             }
             Arrival::Request(request) => Input::Request(request),
             Arrival::Unreachable(peer) => Input::Unreachable(peer),
-            Arrival::Transferring(peer) if !self.is_connected(peer, node) => return None,
             Arrival::Transferring(peer) => Input::Transferring(peer),
             Arrival::Synced(_) => return Some(self.end_sync(node)),
         };
@@ -410,6 +430,7 @@ impl<P: Protocol> Simulator<P> {
         let seed = self.random.random();
         let protocol = (self.create)(node, records, seed);
         self.member(node).incarnation = Some(Incarnation::new(protocol, clock));
+        self.start_monitor(node);
         self.record(|| Change::Step(node, None));
         self.record(|| Change::Status(node, NodeStatus::Up));
         Some(self.handle_input(node, Input::Start))
@@ -429,7 +450,9 @@ impl<P: Protocol> Simulator<P> {
         let mut outbox = std::mem::take(&mut self.outbox);
         let now = self.now;
         let member = self.members.get_mut(&node).and_then(|member| member.incarnation.as_mut());
-        let Incarnation { protocol, clock, .. } = member.expect("a node that takes a step is up");
+        let Incarnation { protocol, clock, last_step, .. } =
+            member.expect("a node that takes a step is up");
+        *last_step = now;
         let clock = clock.read(now);
         (self.step_function)(PendingStep {
             now,
@@ -502,7 +525,7 @@ impl<P: Protocol> Simulator<P> {
 
     fn arm(&mut self, node: NodeId, timer: P::Timer, due: Duration) {
         let serial = self.next_serial();
-        self.incarnation(node).timers.insert(timer, serial);
+        self.incarnation(node).timers.insert(timer, (serial, due));
         self.record(|| Change::Timer(node, timer, Some(due)));
         self.schedule(due, Event::Arrive(node, Arrival::Timer(timer, serial)));
     }
@@ -515,7 +538,8 @@ impl<P: Protocol> Simulator<P> {
             self.drop_on_partition(from, to, &message);
             return self.record_lost(from, to, message, DropReason::Partition);
         }
-        if self.chance(self.profile.loss) {
+        self.open_link(from, to);
+        if self.chance(self.loss(from, to)) {
             self.counts.lost += 1;
             self.trace_fault(from, format_args!("lost to {to} {message:?}"));
             return self.record_lost(from, to, message, DropReason::Loss);
@@ -531,6 +555,7 @@ impl<P: Protocol> Simulator<P> {
     fn transmit(&mut self, from: NodeId, to: NodeId, message: P::Message) {
         let fixed = self.latencies.get(&(from, to)).copied();
         let latency = fixed.unwrap_or_else(|| self.profile.draw_latency(&mut self.random));
+        let latency = latency + self.extra_delay(from, to);
         let mut arrives = self.occupy_link(from, to, &message, latency).saturating_add(latency);
         if self.profile.is_fifo {
             arrives = arrives.max(self.last_arrival(from, to));

@@ -21,6 +21,14 @@ impl Invariant {
     pub const ASSERTIONS: Self =
         Self::new("The assertions of the algorithm", "No assertion in the code fails.");
 
+    /// The invariant of the command `progress`, for the models that implement
+    /// [`Model::serve`](crate::Model::serve).
+    pub const PROGRESS: Self = Self::new(
+        "Progress",
+        "A healthy majority serves its clients within 30 s, whatever faults the other nodes keep. \
+         One slow node then costs a request at most 0.5 s more than a dead one.",
+    );
+
     /// An invariant with its name and its statement.
     pub const fn new(name: &'static str, statement: &'static str) -> Self {
         Self { name, statement }

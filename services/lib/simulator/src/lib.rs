@@ -20,6 +20,7 @@
 //! | `setup`, `script`, `lesson` | the script language |
 //! | `run` | the engine: executes commands, and checks the invariants after each step |
 //! | `random_test`, `nemesis` | write scripts with random requests and faults |
+//! | `liveness` | checks progress under faults that never heal |
 //! | `shrink` | shortens a failing script |
 //! | `recorder`, `event` | turn a run into the JSON that the page receives |
 //! | `simulation` | a type-erased model, so that models can be kept in a list |
@@ -32,6 +33,7 @@ mod cluster;
 mod event;
 mod invariant;
 mod lesson;
+mod liveness;
 mod nemesis;
 mod query;
 mod random_test;
@@ -156,6 +158,10 @@ pub trait Model: Sized + 'static {
     /// The default time that a message takes, in milliseconds.
     const LATENCY_MS: u64 = 20;
 
+    /// The time between two calls of [`Self::serve`]. A model needs a longer one if its nodes
+    /// behave differently while they are idle.
+    const TIME_BETWEEN_REQUESTS: Duration = Duration::from_millis(200);
+
     /// Examples of the commands that [`Self::act`] executes, and of what [`Self::given`] reads.
     const ACTIONS: &'static [&'static str] = &[];
 
@@ -182,6 +188,17 @@ pub trait Model: Sized + 'static {
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
         run.start_all();
         run.run_for(Duration::ZERO)
+    }
+
+    /// Acts as a client for the command `progress`: sends `node` a request that needs the other
+    /// nodes, waits with [`Run::wait_for`], and returns whether the request has succeeded by the
+    /// `deadline`. A request that is still pending must not hold up later ones.
+    ///
+    /// # Errors
+    ///
+    /// A violation.
+    fn serve(_run: &mut Run<Self>, _node: NodeId, _deadline: Duration) -> Result<bool, Stop> {
+        Err(anyhow!("{} has no `progress` command", Self::NAME).into())
     }
 
     /// Executes a command that only this model has, and returns its sentence. The first word is
@@ -264,6 +281,11 @@ pub trait Model: Sized + 'static {
     /// another step. In both cases, the network then asks again.
     fn hold(_: &Self::Protocol, _clock: Duration, _: &Message<Self>) -> Option<Duration> {
         Some(Duration::ZERO)
+    }
+
+    /// The size of a message in bytes, which matters only if the network has a `bandwidth`.
+    fn size(_message: &Message<Self>) -> usize {
+        cluster::USUAL_SIZE
     }
 
     /// Returns what remains of a record that was being written during a crash.

@@ -15,7 +15,7 @@ use crate::invariant::Invariant;
 use crate::nemesis::{FaultSchedule, Nemesis};
 use crate::run::{Run, Stop, catch_panic};
 use crate::setup::Setup;
-use crate::{Model, Notification};
+use crate::{Model, Notification, liveness};
 
 /// Runs with random requests and faults, one for each seed.
 pub struct RandomTest<M: Model> {
@@ -25,7 +25,8 @@ pub struct RandomTest<M: Model> {
     pub seeds: u64,
     /// Draws the words after `setup`, except the seed.
     pub setup: fn(&mut StdRng) -> String,
-    /// Drives one run, and usually ends with [`Generator::recover`].
+    /// Drives one run, and usually ends with [`Generator::recover`] or
+    /// [`Generator::check_progress`].
     pub generate: fn(&mut Generator<M>) -> Result<(), Stop>,
     /// The events that these seeds must cause between them, with a minimum count for each. They
     /// show that the test reaches the cases it was written for. Besides those in [`Model::counts`],
@@ -254,6 +255,22 @@ impl<M: Model> Generator<M> {
         self.faults = FaultSchedule::default();
         self.agenda.clear();
         self.execute("recover")
+    }
+
+    /// Ends the nemesis and forgets the scheduled commands. Then gives a random minority faults
+    /// that never heal, and executes `progress` for the other nodes: see [`Model::serve`].
+    ///
+    /// # Errors
+    ///
+    /// An invariant is violated.
+    pub fn check_progress(&mut self) -> Result<(), Stop> {
+        self.faults = FaultSchedule::default();
+        self.agenda.clear();
+        let nodes = self.cluster().members().into_iter().map(M::name).collect();
+        let mut commands = liveness::draw_commands(nodes, &mut self.random);
+        let check = commands.pop().expect("the last command is the check");
+        commands.iter().try_for_each(|command| self.execute_if_valid(command))?;
+        self.execute(&check)
     }
 
     /// The source of all random choices of the test.

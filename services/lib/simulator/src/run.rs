@@ -6,13 +6,14 @@ mod panic;
 mod record;
 
 use std::cell::{Ref, RefCell, RefMut};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
-use protocol::{NodeId, RequestId};
+use protocol::links::RECOVERY_PERIOD;
+use protocol::{NodeId, Protocol as _, RequestId};
 
 use self::host::Host;
 pub(crate) use self::panic::catch_panic;
@@ -25,7 +26,7 @@ use crate::script::{self, Command, Detail, TIME_LIMIT, failure};
 use crate::sentence::Sentence;
 use crate::setup::Setup;
 use crate::words::list;
-use crate::{Model, Notification};
+use crate::{Model, Notification, liveness};
 
 /// How much simulated time the command `until` waits for its sentence.
 const UNTIL_LIMIT: Duration = Duration::from_secs(120);
@@ -93,6 +94,8 @@ pub struct Run<M: Model> {
     wiped: BTreeSet<NodeId>,
     /// The nodes whose state `given` has set.
     hand_built: BTreeSet<NodeId>,
+    /// For each node in a crash loop, when it is next killed or started, and the time in between.
+    crash_loops: BTreeMap<NodeId, (Duration, Duration)>,
     last_request_id: u64,
     notifications: Vec<(NodeId, Notification<M>)>,
 }
@@ -133,6 +136,25 @@ impl<M: Model> Run<M> {
         let until = self.now() + time;
         while self.step_and_keep_notifications(until)?.is_some() {}
         Ok(())
+    }
+
+    /// Lets the nodes run until `find` returns a value for one of their notifications. Returns
+    /// `None` at the `deadline`, which is a time since the start of the run.
+    ///
+    /// # Errors
+    ///
+    /// An invariant is violated.
+    pub fn wait_for<T>(
+        &mut self,
+        deadline: Duration,
+        mut find: impl FnMut(NodeId, &Notification<M>) -> Option<T>,
+    ) -> Result<Option<T>, Stop> {
+        while let Some(Step { node, notifications, .. }) = self.step(deadline)? {
+            if let Some(found) = notifications.iter().find_map(|sent| find(node, sent)) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
     }
 
     /// Lets the nodes run until no message is in flight and no timer is armed. An algorithm with
@@ -290,6 +312,10 @@ impl<M: Model> Run<M> {
         cluster.set_torn_write(M::tear);
         cluster.set_hold(M::hold);
         cluster.set_fault_profile(setup.fault_profile());
+        cluster.set_bandwidth(cluster.fault_profile().bandwidth, M::size);
+        if M::Protocol::USES_HINTS && !setup.is_on("links") {
+            cluster.disable_link_monitors();
+        }
         if setup.is_on("reseed") {
             cluster.reseed_at_each_instant();
         }
@@ -304,6 +330,7 @@ impl<M: Model> Run<M> {
             known: BTreeSet::new(),
             wiped: BTreeSet::new(),
             hand_built: BTreeSet::new(),
+            crash_loops: BTreeMap::new(),
             last_request_id: 0,
             notifications: Vec::new(),
         })
@@ -346,17 +373,14 @@ impl<M: Model> Run<M> {
                 (0..*count).try_for_each(|_| self.step(Duration::MAX).map(drop))
             }
             Command::Until(text) => self.advance_to_sentence(text),
-            Command::Recover => self.as_one_event(|run| {
-                run.setup = run.setup.with_network(&["loss=0"])?;
-                let slowest_link = run.cluster.slowest_link();
-                run.cluster.end_faults();
-                // A model's deadlines allow only for the network's usual latency.
-                if let Some(latency) = slowest_link {
-                    run.advance(latency)?;
-                }
-                M::recover(run)?;
-                Ok(RECOVERY.to_owned())
-            }),
+            Command::Recover => self.as_one_check(RECOVERY, Self::recover),
+            Command::Progress(names) => {
+                let text = format!("The faults of {} end, and clients send requests", list(names));
+                self.as_one_check(&text, |run| {
+                    let healthy = run.nodes(names)?.into_iter().collect();
+                    liveness::check(run, &healthy)
+                })
+            }
             Command::Show(detail) => {
                 self.host.borrow_mut().shows_effects = *detail == Detail::Effects;
                 self.recorder.iter_mut().for_each(|recorder| recorder.detail = *detail);
@@ -376,9 +400,59 @@ impl<M: Model> Run<M> {
         }
     }
 
+    fn recover(&mut self) -> Result<(), Stop> {
+        let slowest_link = self.cluster.slowest_link();
+        self.end_faults(&self.known.clone(), &["loss=0", "false_hints=0"])?;
+        // A model's deadlines allow only for the network's usual latency.
+        if let Some(latency) = slowest_link {
+            self.advance(latency)?;
+        }
+        let deadline = self.now() + 2 * RECOVERY_PERIOD;
+        while self.now() < deadline && self.has_slow_verdict() {
+            self.advance(RECOVERY_PERIOD / 10)?;
+        }
+        M::recover(self)
+    }
+
+    fn has_slow_verdict(&self) -> bool {
+        let mut reports = self.known.iter().filter_map(|node| self.cluster.link_report(*node));
+        reports.any(|report| !report.slow.is_empty())
+    }
+
+    /// Ends the faults of these nodes, and changes these parameters of the network.
+    pub(crate) fn end_faults(&mut self, nodes: &BTreeSet<NodeId>, network: &[&str]) -> Result<()> {
+        self.setup = self.setup.with_network(network)?;
+        self.cluster.set_fault_profile(self.setup.fault_profile());
+        self.crash_loops.retain(|node, _| !nodes.contains(node));
+        self.cluster.end_faults(nodes);
+        Ok(())
+    }
+
+    pub(crate) fn is_in_crash_loop(&self, node: NodeId) -> bool {
+        self.crash_loops.contains_key(&node)
+    }
+
+    /// Runs a check that lets time pass, and records it as one event with this sentence.
+    fn as_one_check(
+        &mut self,
+        text: &str,
+        check: impl FnOnce(&mut Self) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        self.record_as_one_event(text, |run| check(run).map(|()| text.to_owned()))
+    }
+
     /// Does some work, and records all its changes as one event, with the sentence that it returns.
     fn as_one_event(
         &mut self,
+        work: impl FnOnce(&mut Self) -> Result<String, Stop>,
+    ) -> Result<(), Stop> {
+        self.record_as_one_event(RECOVERY, work)
+    }
+
+    /// `check` is the sentence for a violation that belongs to no step.
+    fn record_as_one_event(
+        &mut self,
+        check: &str,
         work: impl FnOnce(&mut Self) -> Result<String, Stop>,
     ) -> Result<(), Stop> {
         let Some(recorder) = self.recorder.as_mut().filter(|recorder| !recorder.is_skipping) else {
@@ -390,8 +464,7 @@ impl<M: Model> Run<M> {
         recorder.is_skipping = false;
         let text = match &result {
             Ok(text) => text.clone(),
-            // Only the check of `recover` belongs to no step.
-            Err(Stop::Violated(violation)) if violation.related.is_empty() => RECOVERY.to_owned(),
+            Err(Stop::Violated(violation)) if violation.related.is_empty() => check.to_owned(),
             Err(Stop::Violated(_) | Stop::Limit(_)) => recorder.last_text.clone(),
             Err(Stop::Invalid(_) | Stop::Enough) => return result.map(drop),
         };
@@ -447,6 +520,29 @@ impl<M: Model> Run<M> {
 
     /// Takes the next step, and checks the invariants. Returns `None` at the time `until`.
     fn step(&mut self, until: Duration) -> Result<Option<Step<M::Protocol>>, Stop> {
+        let turns = |run: &Self| run.crash_loops.iter().map(|(node, (at, _))| (*at, *node)).min();
+        while let Some((at, node)) = turns(self).filter(|(at, _)| *at <= until) {
+            if let Some(step) = self.step_cluster(at)? {
+                return Ok(Some(step));
+            }
+            self.turn_crash_loop(node);
+        }
+        self.step_cluster(until)
+    }
+
+    fn turn_crash_loop(&mut self, node: NodeId) {
+        self.crash_loops.entry(node).and_modify(|(at, time)| *at += *time);
+        if !self.cluster.is_up(node) {
+            return self.start_node(node);
+        }
+        self.kill(node);
+        if let Some(recorder) = &mut self.recorder {
+            let text = format!("{} is killed", M::name(node));
+            recorder.add_action(self.cluster.now(), self.cluster.take_journal(), text);
+        }
+    }
+
+    fn step_cluster(&mut self, until: Duration) -> Result<Option<Step<M::Protocol>>, Stop> {
         self.check_limits()?;
         let step = catch_panic(|| self.cluster.step_until(until.min(TIME_LIMIT)));
         let step = step.map_err(|panic| {

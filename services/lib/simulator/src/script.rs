@@ -11,6 +11,8 @@ const BYTES_LIMIT: usize = 512 << 10;
 const COMMANDS_LIMIT: usize = 20_000;
 /// The longest request, so that a script cannot fill the memory of the nodes.
 const REQUEST_BYTES_LIMIT: usize = 200;
+/// The shortest time between a kill and a start in a crash loop.
+const MIN_LOOP_TIME: Duration = Duration::from_millis(10);
 /// The longest run.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(1_800);
 
@@ -23,6 +25,8 @@ pub(crate) enum Command<'a> {
     Step(u64),
     Until(String),
     Recover,
+    /// Ends the faults of these nodes only, and checks that they serve requests.
+    Progress(Vec<&'a str>),
     Show(Detail),
     /// Sets a node's state by hand.
     Given(&'a str, Vec<&'a str>),
@@ -61,6 +65,12 @@ pub(crate) enum Action<'a> {
     /// Sets the latency between two nodes, in both directions.
     Latency(&'a str, &'a str, Duration),
     LatencyOneWay(&'a str, &'a str, Duration),
+    /// Delays all links of a node. The delay grows during the second time.
+    Slow(&'a str, Duration, Duration),
+    /// Makes all links of a node lose this percentage of their messages.
+    Lossy(&'a str, u8),
+    /// Kills and starts a node in turn, with this time in between.
+    CrashLoop(&'a str, Duration),
     Add(Option<&'a str>),
     Remove(&'a str),
     Fire(&'a str, &'a str),
@@ -151,6 +161,7 @@ impl<'a> Command<'a> {
             ["until", _, ..] => Self::Until(words[1..].join(" ")),
             ["setup", ..] => bail!("`setup` is only allowed as the first command"),
             ["recover"] => Self::Recover,
+            ["progress", _, ..] => Self::Progress(words[1..].to_vec()),
             ["show", "actions"] => Self::Show(Detail::Actions),
             ["show", "sentences"] => Self::Show(Detail::Sentences),
             ["show", "effects"] => Self::Show(Detail::Effects),
@@ -176,14 +187,13 @@ impl<'a> Action<'a> {
                 ensure!(is_short, "a request is limited to {REQUEST_BYTES_LIMIT} bytes");
                 Self::Request(node, request.to_vec())
             }
-            // `crash` is the old name, which links that people have shared still use.
-            ["kill" | "crash", node, "after", count] => {
+            ["kill", node, "after", count] => {
                 let count = count.parse().ok().context("expected a number after `after`")?;
                 Self::KillLater(node, CrashPoint::After(count))
             }
             ["kill", node, "in", "step"] => Self::KillLater(node, CrashPoint::Any),
             ["kill", node, "in", "write"] => Self::KillLater(node, CrashPoint::Persisting),
-            ["kill" | "crash", _, ..] => Self::Node(NodeAction::Kill, rest()),
+            ["kill", _, ..] => Self::Node(NodeAction::Kill, rest()),
             ["start", _, ..] => Self::Node(NodeAction::Start, rest()),
             ["restart", _, ..] => Self::Node(NodeAction::Restart, rest()),
             ["wipe", _, ..] => Self::Node(NodeAction::Wipe, rest()),
@@ -196,6 +206,19 @@ impl<'a> Action<'a> {
             ["network", _, ..] => Self::Network(rest()),
             ["latency", from, "to", to, time] => Self::LatencyOneWay(from, to, latency(time)?),
             ["latency", one, other, time] => Self::Latency(one, other, latency(time)?),
+            ["slow", node, delay] => Self::Slow(node, duration(delay)?, Duration::ZERO),
+            ["slow", node, delay, "over", growth] => {
+                Self::Slow(node, duration(delay)?, duration(growth)?)
+            }
+            ["lossy", node, percent] => {
+                let percent = percent.parse().ok().filter(|percent| *percent <= 100);
+                Self::Lossy(node, percent.context("expected a percentage from 0 to 100")?)
+            }
+            ["crash-loop", node, time] => {
+                let time = duration(time)?;
+                ensure!(MIN_LOOP_TIME <= time, "the time must be at least {MIN_LOOP_TIME:?}");
+                Self::CrashLoop(node, time)
+            }
             ["add"] | ["add", _] => Self::Add(words.get(1).copied()),
             ["remove", node] => Self::Remove(node),
             ["fire", node, timer] => Self::Fire(node, timer),

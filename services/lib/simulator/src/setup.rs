@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use protocol::Protocol as _;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde::Serialize;
@@ -16,10 +17,11 @@ use crate::words::list;
 pub const MILD_NETWORK: &str = "latency=1 jitter=900 spikes=1 spike_max=200 loss=1 duplication=1 \
                                 hints=50 drift=200 sync=5 stalls=1 stall_max=100";
 
-/// Parameters of a setup: a tenth of the messages is lost, and some take seconds.
+/// Parameters of a setup: a tenth of the messages is lost, some take seconds, and some hints are
+/// wrong.
 pub const HARSH_NETWORK: &str = "latency=1 jitter=4900 spikes=5 spike_max=2000 loss=10 \
                                  duplication=10 hints=50 drift=10000 sync=20 stalls=2 \
-                                 stall_max=500";
+                                 stall_max=500 false_hints=30";
 
 /// The word of a setup that turns all additions off.
 const TEXTBOOK: &str = "textbook";
@@ -91,9 +93,13 @@ impl Parameter {
     pub(crate) fn all<M: Model>() -> Vec<Self> {
         let is_free = |other: &Self| M::PARAMETERS.iter().all(|own| own.name != other.name);
         let others = network_parameters(M::LATENCY_MS).into_iter().chain(SEED_PARAMETERS);
+        let others = others.chain(M::Protocol::USES_HINTS.then_some(LINKS_PARAMETER));
         M::PARAMETERS.iter().copied().chain(others.filter(is_free)).collect()
     }
 }
+
+const LINKS_PARAMETER: Parameter =
+    Parameter::advanced("links", "Nodes measure their links, 0 or 1", [0, 1, 1]).in_textbook(0);
 
 const SEED_PARAMETERS: [Parameter; 2] = [
     Parameter::new("seed", "Seed for all random choices", [0, 1, u64::MAX]),
@@ -101,7 +107,7 @@ const SEED_PARAMETERS: [Parameter; 2] = [
 ];
 
 /// The parameters that the command `network` can change during a run.
-fn network_parameters(latency_ms: u64) -> [Parameter; 12] {
+fn network_parameters(latency_ms: u64) -> [Parameter; 14] {
     [
         Parameter::new("latency", "Message latency, ms", [1, latency_ms, 5_000]),
         Parameter::new("jitter", "Random extra time, % of the latency", [0, 40, 10_000]),
@@ -111,6 +117,8 @@ fn network_parameters(latency_ms: u64) -> [Parameter; 12] {
         Parameter::advanced("spikes", "Messages with a latency spike, %", [0, 0, 100]),
         Parameter::advanced("spike_max", "Maximum latency of a spike, ms", [0, 0, 60_000]),
         Parameter::advanced("hints", "Broken links that a node notices, %", [0, 0, 100]),
+        Parameter::advanced("false_hints", "Hints that are wrong, %", [0, 0, 100]),
+        Parameter::advanced("bandwidth", "Mbit/s on each link, or 0 for no limit", [0, 0, 10_000]),
         Parameter::advanced("drift", "Maximum clock drift, ppm", [0, 0, 900_000]),
         Parameter::advanced("sync", "Maximum duration of a normal disk sync, ms", [0, 0, 5_000]),
         Parameter::advanced("stalls", "Disk syncs that stall, %", [0, 0, 100]),
@@ -221,6 +229,8 @@ impl Setup {
             loss: probability("loss"),
             duplication: probability("duplication"),
             hint: probability("hints"),
+            false_hint: probability("false_hints"),
+            bandwidth: self.number("bandwidth") * 1_000_000,
             drift_ppm: self.number("drift") as u32,
             sync: Duration::ZERO..=self.duration("sync"),
             stall_probability: probability("stalls"),

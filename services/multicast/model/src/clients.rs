@@ -7,7 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use multicast_protocol::{Notification, Post, PostId, ViewId};
 use protocol::NodeId;
-use simulator::Call;
+use simulator::{Call, Run, Stop};
+
+use crate::MulticastModel;
 
 /// The number of authors whose retries a node can detect.
 const CLIENTS_LIMIT: u64 = 1_000;
@@ -91,4 +93,39 @@ impl Clients {
             last.attempt.take_if(|(at, _)| *at == node && last.post.id() == *id);
         }
     }
+}
+
+/// Sends a text through a node, and returns whether it is delivered by the deadline.
+///
+/// A view can include only one end of a broken link, and nobody can tell which end is at fault. So
+/// if such a node rejects the text, the client tries the other nodes, as the real client does.
+pub(crate) fn serve(
+    run: &mut Run<MulticastModel>,
+    first: NodeId,
+    deadline: Duration,
+) -> Result<bool, Stop> {
+    let cluster = run.cluster();
+    let is_cut = |node: &NodeId| {
+        cluster.is_partitioned(first, *node) || cluster.is_partitioned(*node, first)
+    };
+    let mut others = cluster.members();
+    let may_fail_over = others.iter().any(is_cut);
+    others.retain(|node| may_fail_over && *node != first && !is_cut(node));
+
+    let author = run.model().clients.unused();
+    let post = PostId { author, sequence: 1 };
+    let mut words = format!("client {author} send hello");
+    for node in [first].into_iter().chain(others) {
+        if !run.cluster().is_up(node) || run.cluster().is_paused(node) {
+            continue;
+        }
+        run.request(node, &words)?;
+        let outcomes = [Notification::Confirmed(post), Notification::Rejected(post)];
+        run.wait_for(deadline, |_, event| outcomes.contains(event).then_some(()))?;
+        if run.model().clients.waiting_for(post).is_none() {
+            return Ok(true);
+        }
+        words = format!("client {author} retry");
+    }
+    Ok(false)
 }

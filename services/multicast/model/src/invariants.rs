@@ -38,13 +38,14 @@ const MAJORITY: Invariant = Invariant::new(
     "The members of a view are a majority of the nodes. After a view has confirmed a text, no \
      earlier view confirms a new one.",
 );
-const PROGRESS: Invariant = Invariant::new(
-    "Progress",
+const RECOVERY: Invariant = Invariant::new(
+    "Recovery",
     "When the faults end, all nodes are members of one group, and deliver every text. A node that \
      wants to leave has left.",
 );
 
-pub(crate) const ALL: &[Invariant] = &[CLOCK_CONDITION, TOTAL_ORDER, INTEGRITY, MAJORITY, PROGRESS];
+pub(crate) const ALL: &[Invariant] =
+    &[CLOCK_CONDITION, TOTAL_ORDER, INTEGRITY, MAJORITY, RECOVERY, Invariant::PROGRESS];
 
 /// A packet has at most this many batches.
 const RECEIPTS_PER_STEP: usize = 8;
@@ -338,20 +339,20 @@ impl Invariants {
         Ok(())
     }
 
-    fn check_progress(&self, node: NodeId, multicast: &Multicast) -> Result<(), Violation> {
+    fn check_recovered(&self, node: NodeId, multicast: &Multicast) -> Result<(), Violation> {
         let Status { phase, members, pending, .. } = multicast.view();
-        require!(pending == 0, PROGRESS, "{node} never delivers the head of its queue");
-        require!(phase == Phase::Member, PROGRESS, "{node} is not a member");
-        require!(!self.running[&node].is_leaving, PROGRESS, "{node} has not left");
+        require!(pending == 0, RECOVERY, "{node} never delivers the head of its queue");
+        require!(phase == Phase::Member, RECOVERY, "{node} is not a member");
+        require!(!self.running[&node].is_leaving, RECOVERY, "{node} has not left");
         let has_all = members.iter().eq(self.running.keys());
-        require!(has_all, PROGRESS, "{node}'s view contains {}", list(members));
+        require!(has_all, RECOVERY, "{node}'s view contains {}", list(members));
         let counting = &multicast.configuration().nodes;
         let is_current = *counting == &members | &self.initial_members;
-        require!(is_current, PROGRESS, "{node} counts {} for a majority", list(counting));
+        require!(is_current, RECOVERY, "{node} counts {} for a majority", list(counting));
         // This holds even if the latest batch was lost, because a client that has seen it resumes
         // after its timestamp.
         let has_latest = self.delivered.last() == Some(&multicast.history().last());
-        require!(has_latest, PROGRESS, "{node} has not delivered the latest batch");
+        require!(has_latest, RECOVERY, "{node} has not delivered the latest batch");
         Ok(())
     }
 }
@@ -404,6 +405,10 @@ pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> 
     if start_needed_nodes(run) {
         retry_for(run, time / 2)?;
     }
+    // A node that was lossy stays out until the others have received up to 64 of its heartbeats.
+    if run.cluster().nodes().any(|(_, node)| !node.left_behind().is_empty()) {
+        retry_for(run, 64 * run.setup().duration("heartbeat"))?;
+    }
     for node in running(run) {
         run.request(node, "send again")?;
     }
@@ -414,9 +419,9 @@ pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> 
     let model = run.model();
     run.cluster()
         .nodes()
-        .try_for_each(|(node, state)| model.invariants.check_progress(node, state))?;
+        .try_for_each(|(node, state)| model.invariants.check_recovered(node, state))?;
     let waiting = model.clients.unconfirmed.keys();
-    require!(waiting.len() == 0, PROGRESS, "Client {}'s text is not confirmed", list(waiting));
+    require!(waiting.len() == 0, RECOVERY, "Client {}'s text is not confirmed", list(waiting));
     Ok(())
 }
 

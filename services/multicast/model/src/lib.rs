@@ -26,7 +26,8 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use multicast_protocol::lamport::Conventions;
 use multicast_protocol::{
-    Config, Layers, Message, Multicast, Notification, Request, Status, Textbook, Timer,
+    Batch, Config, Heartbeat, Layers, Message, Multicast, Notification, Request, Status, Textbook,
+    Timer,
 };
 use protocol::{Effect, NodeId, Protocol as _};
 use simulator::{
@@ -38,6 +39,9 @@ use simulator::{
 use self::clients::Clients;
 use self::exercises::Traffic;
 use self::invariants::Invariants;
+
+/// The approximate size of a message without its batches.
+const HEADER_BYTES: usize = 200;
 
 /// Multicast in the simulator.
 pub static SIMULATION: Simulation = Simulation::of::<MulticastModel>();
@@ -265,6 +269,10 @@ impl Model for MulticastModel {
         invariants::check_recovery(run)
     }
 
+    fn serve(run: &mut Run<Self>, node: NodeId, deadline: Duration) -> Result<bool, Stop> {
+        clients::serve(run, node, deadline)
+    }
+
     fn on_down(&mut self, node: NodeId, _: Duration) {
         self.invariants.on_down(node);
     }
@@ -306,6 +314,21 @@ impl Model for MulticastModel {
 
     fn label(message: &Message) -> Label {
         labels::label(message)
+    }
+
+    fn size(message: &Message) -> usize {
+        let batches: &[&[Batch]] = match message {
+            Message::Packet(packet)
+            | Message::Heartbeat(Heartbeat { packet: Some(packet), .. }) => &[&packet.batches],
+            Message::DoViewChange(state) => &[&state.pending],
+            Message::StartView(start) => &[&start.history, &start.pending],
+            Message::Heartbeat(_)
+            | Message::StartViewChange(_)
+            | Message::Hello(_)
+            | Message::Frame(_)
+            | Message::Direct(_) => &[],
+        };
+        HEADER_BYTES + batches.iter().copied().flatten().map(Batch::size).sum::<usize>()
     }
 
     fn is_drawn(timer: Timer) -> bool {

@@ -97,6 +97,18 @@ pub(crate) const ALL: &[RandomTest<MulticastModel>] = &[
         generate: |test| Driver::new(test, Crashes::Any).drawn_additions(),
         covers: &[("deliveries", 1_000), ("kills", 11), ("lost messages", 100)],
     },
+    RandomTest {
+        name: "liveness",
+        seeds: 200,
+        setup: |random| {
+            let nodes = random.random_range(3..=5);
+            let latency = [1, 1, 10, 40, 100][random.random_range(0..5_u32) as usize];
+            let bandwidth = [0, 0, 10, 100][random.random_range(0..4_u32) as usize];
+            format!("nodes={nodes} latency={latency} jitter=20 hints=50 bandwidth={bandwidth}")
+        },
+        generate: |test| Driver::new(test, Crashes::Minority).lasting_faults(),
+        covers: &[("confirmations", 20_000), ("kills", 200), ("lost quorums", 200)],
+    },
     // Few posts and no crashes, so that the counterexamples of the bugs are short.
     RandomTest {
         name: "partitions",
@@ -187,6 +199,20 @@ impl<'a> Driver<'a> {
         self.run_for(6_000, Self::crash_or_start)?;
         self.end_faults("loss=0", 2_000)?;
         self.test.recover()
+    }
+
+    /// A restarted node counts for a majority only once it has joined a view. So the crashes end
+    /// early, and only the other faults continue into the check.
+    fn lasting_faults(&mut self) -> Result<(), Stop> {
+        self.eagerness = 3;
+        self.run_for(2_000, |_, _| Ok(()))?;
+        self.set_nemesis(UNSTABLE);
+        self.run_for(2_000, Self::crash_or_start)?;
+        self.end_faults("loss=0", 500)?;
+        self.test.recover()?;
+        self.set_nemesis(UNSTABLE);
+        self.run_for(1_500, |_, _| Ok(()))?;
+        self.test.check_progress()
     }
 
     /// Checks progress after the faults that the additions of this run tolerate, and only the order

@@ -85,6 +85,12 @@ const SUSPECT: Rule = rule!(
     suspect,
     "peer.received_at = None"
 );
+const LEAVE_BEHIND: Rule = rule!(
+    "A slow node leaves the view, unless the others need it for a majority",
+    "protocol/src/slow_members.rs",
+    choose_left_behind,
+    "self.left_behind ="
+);
 const PROPOSE: Rule = rule!(
     "Among the nodes with the latest view, the one with the lowest id proposes the next view",
     "protocol/src/view_change.rs",
@@ -206,6 +212,9 @@ fn describe_input(step: &Step) -> Sentence {
                     "promises {from} to join view {view}, and reports {}",
                     queue(&state.pending)
                 ),
+                _ if step.protocol.left_behind().contains(from) => {
+                    format!("ignores {from}'s view {view}, because {from} is too slow")
+                }
                 _ => format!("ignores {from}'s view {view}, having promised this or a later one"),
             };
             Sentence::new(text, PROMISE)
@@ -358,12 +367,15 @@ fn view_change(step: &Step) -> Option<Sentence> {
         let lost =
             before.members.iter().filter(|node| **node != step.node && !receivers.contains(node));
         let lost: Vec<_> = lost.collect();
-        let reason =
-            if lost.is_empty() { String::new() } else { format!("suspects {}, and ", list(lost)) };
-        return Some(Sentence::new(
-            format!("{reason}proposes view {view} to {}", list(receivers)),
-            PROPOSE,
-        ));
+        let (reason, rule) = if lost.is_empty() {
+            (String::new(), PROPOSE)
+        } else if lost.iter().all(|node| step.protocol.left_behind().contains(node)) {
+            (format!("finds {} too slow, and ", list(lost)), LEAVE_BEHIND)
+        } else {
+            (format!("suspects {}, and ", list(lost)), PROPOSE)
+        };
+        let text = format!("{reason}proposes view {view} to {}", list(receivers));
+        return Some(Sentence::new(text, rule));
     }
     let is_leader = step.protocol.view_id().leader == step.node;
     (is_leader && before.view != after.view).then(|| {
@@ -373,7 +385,11 @@ fn view_change(step: &Step) -> Option<Sentence> {
 }
 
 fn phase_change(step: &Step) -> Option<Sentence> {
+    let is_left_behind = step.protocol.left_behind().contains(&step.node);
     let text = match (step.before.phase, step.after.phase) {
+        (Phase::Member | Phase::Joining, Phase::NoQuorum) if is_left_behind => {
+            return Some(Sentence::new("learns that it is too slow, and stops", LEAVE_BEHIND));
+        }
         (Phase::Member | Phase::Joining, Phase::NoQuorum) => "cannot reach a majority, and stops",
         (Phase::Member | Phase::NoQuorum, Phase::Joining) => "waits for a view that includes it",
         (Phase::NoQuorum, Phase::Member) if step.before.view == step.after.view => {

@@ -1,4 +1,4 @@
-//! The tests that every model has, plus scenarios for a group that has grown.
+//! The tests that every model has, plus scenarios for a group that has grown or has bad links.
 
 use multicast_model::{MulticastModel, SIMULATION};
 use multicast_protocol::{Phase, Timestamp};
@@ -127,4 +127,68 @@ fn retry_is_delivered_again_after_all_initial_members_restart() -> Result<(), St
 fn recovery_ends_the_latency_spikes_that_keep_changing_the_view() -> Result<(), Stop> {
     let mut run = Run::<MulticastModel>::start("nodes=5 latency=1")?;
     run.execute("network spikes=90 spike_max=2000; run 3s; recover")
+}
+
+fn view_number(group: &Group) -> u64 {
+    group.cluster().nodes().map(|(_, node)| node.view_id().number).max().unwrap_or(0)
+}
+
+#[test]
+fn distant_group_keeps_its_view() -> Result<(), Stop> {
+    let mut group = Group::start("latency=100 jitter=20 spikes=2 spike_max=500 reorder=0")?;
+    group.execute("run 3s")?;
+    let view = view_number(&group);
+    chat(&mut group, 30)?;
+    assert_eq!((view_number(&group), members(&group)), (view, vec![1, 2, 3]));
+    Ok(())
+}
+
+/// The nodes may disagree on whether n1 is slow, which must not cost a healthy node its place.
+#[test]
+fn member_near_the_limit_leaves_at_most_once() -> Result<(), Stop> {
+    for delay in 113..=117 {
+        let mut group = Group::start("latency=10 jitter=40")?;
+        group.execute(&format!("slow n1 {delay}ms over 2s; run 30s"))?;
+        assert!(view_number(&group) <= 2 && members(&group).ends_with(&[2, 3]), "{delay} ms");
+    }
+    Ok(())
+}
+
+#[test]
+fn slow_member_returns_when_a_majority_needs_it() -> Result<(), Stop> {
+    // A restarted node has no state, so it needs n3 until it has joined a view.
+    for (fault, expected) in [("kill n2", [1, 3]), ("restart n2", [1, 2])] {
+        let mut group = Group::start("")?;
+        group.execute("slow n3 1s; run 15s")?;
+        assert_eq!(members(&group), [1, 2]);
+        group.execute(&format!("{fault}; run 15s"))?;
+        assert_eq!(members(&group), expected, "{fault}");
+    }
+    Ok(())
+}
+
+#[test]
+fn lossy_member_stays_out_until_its_link_recovers() -> Result<(), Stop> {
+    let mut group = Group::start("")?;
+    group.execute("lossy n1 40; run 15s")?;
+    let view = view_number(&group);
+    chat(&mut group, 20)?;
+    assert_eq!((view_number(&group), members(&group)), (view, vec![2, 3]));
+    group.execute("recover")
+}
+
+#[test]
+fn nobody_is_left_behind_if_all_links_are_lossy() -> Result<(), Stop> {
+    let mut group = Group::start("loss=25")?;
+    for _ in 0..30 {
+        group.execute("run 1s")?;
+        assert!(group.cluster().nodes().all(|(_, node)| node.left_behind().is_empty()));
+    }
+    Ok(())
+}
+
+#[test]
+fn distant_group_delivers_between_the_returns_of_a_node_in_a_crash_loop() -> Result<(), Stop> {
+    let mut group = Group::start("nodes=5 latency=100 jitter=20 seed=935 reseed=1")?;
+    group.execute("run 3s; crash-loop n1 418ms; progress n2 n3 n4 n5")
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::lamport::Conventions;
+use crate::lossy_members::Losses;
 use crate::messages::{
     Configuration, CrashVector, Heartbeat, Message, Notification, Phase, ViewId,
 };
@@ -32,8 +33,11 @@ pub(crate) struct PeerState {
     pub(crate) received_at: Option<Duration>,
     /// Tells when the batches that it has not acknowledged are lost.
     pub(crate) probe: LossProbe,
-    /// The nodes from which it receives heartbeats.
+    pub(crate) losses: Losses,
+    /// The nodes that it doesn't suspect.
     pub(crate) receives_from: BTreeSet<NodeId>,
+    /// The nodes that it finds slow or lossy.
+    pub(crate) slow: BTreeSet<NodeId>,
     /// Its view.
     pub(crate) view: ViewId,
     /// The latest view that it has promised, and since when this node knows that.
@@ -52,7 +56,9 @@ impl Default for PeerState {
             latest: HeartbeatId::default(),
             received_at: None,
             probe: LossProbe::default(),
+            losses: Losses::default(),
             receives_from: BTreeSet::new(),
+            slow: BTreeSet::new(),
             view: ViewId::NONE,
             promised: (ViewId::NONE, Duration::ZERO),
             is_joint: false,
@@ -68,6 +74,7 @@ impl Multicast {
     pub(crate) fn send_heartbeats(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.heartbeats += 1;
         let receives_from = self.alive_peers(now).collect::<BTreeSet<_>>();
+        let slow = self.slow_peers(now);
         let contacts = self.contacts(now);
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let heartbeat = Heartbeat {
@@ -75,6 +82,7 @@ impl Multicast {
                 echo: self.peers[&node].latest.sequence,
                 crash_vector: self.crash_vector.clone(),
                 receives_from: receives_from.clone(),
+                slow: slow.clone(),
                 view: self.view.id,
                 promised: self.promised,
                 is_joint: self.configuration.is_joint(),
@@ -103,18 +111,21 @@ impl Multicast {
         }
         self.merge_crash_vector(&heartbeat.crash_vector, out);
         self.max_view_number = self.max_view_number.max(heartbeat.promised.number);
-        let was_suspected = self.alive_peers(now).all(|node| node != from);
+        let was_suspected = self.heard_peers(now).all(|node| node != from);
         self.discover(now, from, heartbeat.contacts, out);
         let Some(peer) = self.peers.get_mut(&from) else { return };
+        let is_gap = peer.latest.sequence.saturating_add(1) < latest.sequence;
         peer.latest = latest;
         peer.received_at = Some(now);
         peer.receives_from = heartbeat.receives_from;
+        peer.slow = heartbeat.slow;
         peer.view = heartbeat.view;
         if peer.promised.0 != heartbeat.promised {
             peer.promised = (heartbeat.promised, now);
         }
         peer.is_joint = heartbeat.is_joint;
         peer.is_leaving = heartbeat.is_leaving;
+        self.count_gap(now, from, is_gap); // lossy_members.rs
         self.merge_configuration(heartbeat.view, heartbeat.is_joint);
         if was_suspected {
             // All nodes learn at once that this one no longer suspects the sender.
@@ -128,13 +139,18 @@ impl Multicast {
         self.check_departure(out);
     }
 
-    /// Returns the peers that are not suspected, because a recent heartbeat has arrived.
+    /// Returns the peers that are not suspected.
     pub(crate) fn alive_peers(&self, now: Duration) -> impl Iterator<Item = NodeId> {
-        let timeout = self.config.suspect_after + self.link_margin;
-        let alive = self.peers.iter().filter(move |(_, peer)| {
+        self.heard_peers(now).filter(|node| !self.left_behind.contains(node))
+    }
+
+    /// Returns the peers from which a recent heartbeat has arrived.
+    pub(crate) fn heard_peers(&self, now: Duration) -> impl Iterator<Item = NodeId> {
+        let timeout = self.config.suspect_after + self.links.margin;
+        let heard = self.peers.iter().filter(move |(_, peer)| {
             peer.received_at.is_some_and(|received_at| now < received_at + timeout)
         });
-        alive.map(|(node, _)| *node)
+        heard.map(|(node, _)| *node)
     }
 
     /// Returns the contacts for a heartbeat, which is how joining nodes learn about each other.

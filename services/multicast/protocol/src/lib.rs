@@ -13,6 +13,8 @@
 //! | `batching.rs` | packets | each message costs n(n - 1) sends |
 //! | `retransmission.rs` | reliable channels | one lost message stops the group |
 //! | `failure_detector.rs`, `view_change.rs` | views | one crash stops the group |
+//! | `slow_members.rs` | views without slow nodes | one slow link delays every message |
+//! | `lossy_members.rs` | views without lossy nodes | one lossy link stalls the group |
 //! | `history.rs` | history transfer | a node that rejoins has a gap |
 //! | `reconfiguration.rs` | joining and leaving | the set of nodes can never change |
 //!
@@ -43,10 +45,12 @@ mod failure_detector;
 mod fixed_group;
 mod history;
 pub mod lamport;
+mod lossy_members;
 mod messages;
 mod posts;
 mod reconfiguration;
 mod retransmission;
+mod slow_members;
 mod status;
 mod textbook;
 mod view_change;
@@ -54,7 +58,7 @@ mod view_change;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol};
+use protocol::{Input, LinkReport, NodeId, Outbox, Protocol};
 
 use self::channels::Channels;
 use self::failure_detector::PeerState;
@@ -122,8 +126,10 @@ pub struct Multicast {
 
     /// The latest known incarnation of each node.
     crash_vector: CrashVector,
-    /// The extra time that long or congested links need before a node is suspected.
-    link_margin: Duration,
+    /// What the host has measured on the links.
+    links: LinkReport,
+    /// The slow nodes, which are treated as suspected.
+    left_behind: BTreeSet<NodeId>,
     /// The content of the last heartbeat of each other node.
     peers: BTreeMap<NodeId, PeerState>,
     /// The sequence number of the last heartbeat.
@@ -182,7 +188,8 @@ impl Multicast {
             max_view_number: 0,
             change: None,
             view_change_deadline: Duration::ZERO,
-            link_margin: Duration::ZERO,
+            links: LinkReport::default(),
+            left_behind: BTreeSet::new(),
             sent: Clock::default(),
             must_acknowledge: false,
             unsent: VecDeque::new(),
@@ -272,7 +279,7 @@ impl Protocol for Multicast {
     type Record = ();
     type View = Status;
 
-    const USES_LINK_MARGIN: bool = true;
+    const USES_HINTS: bool = true;
 
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         if let Layers::Textbook(textbook) = self.config.layers {
@@ -312,8 +319,12 @@ impl Protocol for Multicast {
         self.discount_suspension(duration);
     }
 
-    fn set_link_margin(&mut self, margin: Duration) {
-        self.link_margin = margin;
+    fn set_links(&mut self, report: &LinkReport) {
+        self.links.clone_from(report);
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.configuration.nodes.iter().copied().collect()
     }
 
     fn view(&self) -> Status {

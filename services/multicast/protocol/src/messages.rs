@@ -137,7 +137,8 @@ impl Batch {
         (self.timestamp, Content { posts: self.posts, members: self.members })
     }
 
-    pub(crate) fn size(&self) -> usize {
+    /// The approximate size in bytes.
+    pub fn size(&self) -> usize {
         64 + self.posts.iter().map(Post::size).sum::<usize>()
     }
 }
@@ -265,8 +266,10 @@ pub struct Heartbeat {
     pub echo: u64,
     /// The latest known incarnations, including that of the sender.
     pub crash_vector: CrashVector,
-    /// The nodes from which the sender receives heartbeats.
+    /// The nodes from which the sender receives heartbeats, except those that are left behind.
     pub receives_from: BTreeSet<NodeId>,
+    /// The nodes that the sender finds slow or lossy.
+    pub slow: BTreeSet<NodeId>,
     /// The sender's view.
     pub view: ViewId,
     /// The latest view that the sender has promised to join.

@@ -67,11 +67,13 @@ impl Multicast {
         if self.config.layers != Layers::ViewChanges {
             return;
         }
+        self.choose_left_behind(now); // slow_members.rs
         let group = self.reachable(now);
         let views = group.iter().map(|node| (*node, self.view_of(*node))).collect();
         let leader = group.iter().max_by_key(|node| (self.view_of(**node), Reverse(**node)));
         let leader = *leader.expect("this node is in the group");
-        let is_timed_out = now >= self.view_change_deadline + self.link_margin;
+        let margin = self.view_change_margin(&group);
+        let is_timed_out = now >= self.view_change_deadline + margin;
         if !self.is_quorum(&views) {
             let phase = if self.view.id == ViewId::NONE { Phase::Joining } else { Phase::NoQuorum };
             self.set_phase(phase, out);
@@ -89,7 +91,11 @@ impl Multicast {
         let have_started = members.iter().all(|member| self.view_of(*member) == self.view.id);
         let is_under_way = match &self.change {
             Some(change) => change.group.is_subset(&group),
-            None if self.is_active() => members.is_subset(&group) && !have_started,
+            // A node in a crash loop would cause one view change after another. So a new view
+            // admits no node until the timeout, and can deliver texts in the meantime.
+            None if self.is_active() => {
+                members.is_subset(&group) && (!have_started || *members != group)
+            }
             None => group.contains(&self.promised.leader),
         };
         let is_leaving =
@@ -97,7 +103,7 @@ impl Multicast {
         let is_current = self.is_active()
             && have_started
             && *members == group
-            && !members.iter().any(|member| self.is_stranded(now, *member))
+            && !members.iter().any(|member| self.is_stranded(now, *member, margin))
             && self.next_configuration(now, &views, is_leaving) == self.configuration;
         if is_current || is_under_way && !is_timed_out {
             return;
@@ -110,9 +116,9 @@ impl Multicast {
 
     /// Whether a member has left this view for a view change that its leader has given up. It
     /// acknowledges nothing until the next view, so without one no message is delivered again.
-    fn is_stranded(&self, now: Duration, member: NodeId) -> bool {
+    fn is_stranded(&self, now: Duration, member: NodeId, margin: Duration) -> bool {
         // Until then, the other leader may still complete its view change.
-        let patience = 2 * (self.config.heartbeat * VIEW_CHANGE_HEARTBEATS + self.link_margin);
+        let patience = 2 * (self.config.heartbeat * VIEW_CHANGE_HEARTBEATS + margin);
         let promise = self.peers.get(&member).map(|peer| peer.promised);
         promise.is_some_and(|(view, since)| self.promised < view && since + patience <= now)
     }
@@ -175,7 +181,8 @@ impl Multicast {
         out: &mut Outbox<Self>,
     ) {
         self.merge_crash_vector(&change.crash_vector, out);
-        if change.view > self.promised {
+        // A slow node's proposal is out of date by the time it arrives (see `slow_members.rs`).
+        if change.view > self.promised && !self.left_behind.contains(&from) {
             self.promise(now, change.view);
             out.send(from, Message::DoViewChange(self.view_change_state()));
         }

@@ -36,7 +36,12 @@ pub(crate) static WORKLOAD: Workload = DEFAULT;
 
 /// The textbook version's test. Its only fault kills one node, which stops the others forever.
 pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
-    nemesis: NemesisConfig { kinds: &[FaultKind::Kill], max_faulty: |_| 1, ..DEFAULT.nemesis },
+    nemesis: NemesisConfig {
+        kinds: &[FaultKind::Kill],
+        max_faulty: |_| 1,
+        is_timed: None,
+        ..DEFAULT.nemesis
+    },
     ..DEFAULT
 };
 
@@ -89,6 +94,7 @@ const DEFAULT: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::SLOW,
             MinimumSize {
                 nodes: 3,
                 faults: &[FaultKind::Kill, FaultKind::Restart],
@@ -108,6 +114,7 @@ const DEFAULT: Workload = Workload {
             let has_all = |view: &Status| view.members.len() == views.len();
             Ok(parse_views(views)?.iter().all(|view| has_all(view) && view.phase == Phase::Member))
         },
+        is_timed: Some(|_| true),
         // Longer than the 10 s for which all sends may fail.
         timing: Timing::with_long_fault(Duration::from_secs(13)),
         // Longer than the 3 s after which a client gives up on a node.

@@ -24,20 +24,22 @@ use simulator::Call;
 use crate::node::{Job, Request};
 use crate::{TOPOLOGY, name};
 
-pub(crate) const BYTES_LIMIT: u64 = 1_000_000;
+pub(crate) const BYTES_LIMIT: u64 = 4_000_000;
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// Repeating a short text is much faster than generating a long one.
+const REPETITIONS: u64 = 16;
 
 /// Lines of words, a few of them very long. All generated payloads are slices of this text.
 static TEXT: LazyLock<Part> = LazyLock::new(|| {
     let mut random = StdRng::seed_from_u64(0);
     let mut text = Vec::new();
-    while (text.len() as u64) < BYTES_LIMIT {
+    while (text.len() as u64) < BYTES_LIMIT / REPETITIONS {
         let longest: u32 = if random.random_bool(0.002) { 800 } else { 12 };
         let length = random.random_range(0..longest) as usize;
         text.resize(text.len() + length, random.random_range(b'a'..=b'z'));
         text.push(if random.random_bool(0.1) { b'\n' } else { b' ' });
     }
-    Part::whole(text.into())
+    Part::whole(text.repeat(REPETITIONS as usize).into())
 });
 
 /// Parses a request, using `timeout` unless the request sets its own.

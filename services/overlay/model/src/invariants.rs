@@ -204,7 +204,7 @@ impl Process {
                 Effect::Notify(Notification::Event(Event::Up(peer))) => {
                     self.unavailable_until.insert(peer, now);
                 }
-                Effect::Send(peer, Message::Heartbeat { two_way: false, .. }) => {
+                Effect::Send(peer, Message::Heartbeat { two_way: false }) => {
                     require!(is_silent(peer), RECOVERY, "{}", ignores(peer));
                 }
                 Effect::Send(_, Message::Response { outcome: Ok(ref report), .. })
@@ -219,7 +219,7 @@ impl Process {
                 | Effect::Write(_) => (),
             }
         }
-        if let Trigger::Message(from, Message::Heartbeat { two_way: true, .. }) = *step.trigger {
+        if let Trigger::Message(from, Message::Heartbeat { two_way: true }) = *step.trigger {
             let is_down = self.unavailable_until.get(&from) == Some(&Duration::MAX);
             require!(!is_down, RECOVERY, "{}", ignores(from));
         }
@@ -278,7 +278,7 @@ fn reports_fault(trigger: &Trigger<Node>, peer: NodeId) -> bool {
     matches!(
         *trigger,
         Trigger::Unreachable(from)
-            | Trigger::Message(from, Message::Heartbeat { two_way: false, .. } | Message::Leaving)
+            | Trigger::Message(from, Message::Heartbeat { two_way: false } | Message::Leaving)
         if from == peer
     )
 }

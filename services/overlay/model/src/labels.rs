@@ -40,7 +40,7 @@ pub(crate) fn label(message: &Message) -> Label {
         Message::Cancel(id) => {
             ("Cancel", 3, "cancel".to_owned(), vec![("request id", id.0.to_string())])
         }
-        Message::Heartbeat { two_way, .. } => {
+        Message::Heartbeat { two_way } => {
             ("Heartbeat", 6, String::new(), vec![("two way", two_way.to_string())])
         }
         Message::Leaving => ("Leaving", 6, String::new(), Vec::new()),

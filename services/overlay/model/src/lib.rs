@@ -24,7 +24,7 @@ use std::convert::Infallible;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use overlay_protocol::{Additions, Config, Message, Topology};
 use protocol::NodeId;
 use simulator::{
@@ -46,18 +46,6 @@ const LEADER: NodeId = NodeId(1);
 /// The letter of a process.
 fn name(process: NodeId) -> String {
     TOPOLOGY.process(process).name.clone()
-}
-
-/// Estimates the bytes that a message occupies on a link.
-fn size(message: &Message) -> usize {
-    const HEADERS: usize = 150;
-    if let Message::Request(request) = message {
-        HEADERS + request.task.part.bytes.len()
-    } else if let Message::Piece { bytes, .. } = message {
-        HEADERS + bytes.len()
-    } else {
-        HEADERS
-    }
 }
 
 /// The processes A to F and their clients.
@@ -90,7 +78,6 @@ impl Model for OverlayModel {
     ];
     const LATENCY_MS: u64 = 10;
     const REQUESTS: &[&str] = &["count one two three four five six", "process", "process pink"];
-    const ACTIONS: &[&str] = &["bandwidth 2"];
     const INVARIANTS: &[Invariant] = invariants::ALL;
     const TESTS: &[RandomTest<Self>] = random_tests::ALL;
     const BUGS: &[Bug<Node>] = bugs::ALL;
@@ -150,13 +137,15 @@ impl Model for OverlayModel {
         Ok(request)
     }
 
-    fn act(run: &mut Run<Self>, words: &[&str]) -> Result<String, Stop> {
-        let megabits = words.get(1).filter(|_| words.len() == 2).and_then(|word| word.parse().ok());
-        let megabits: u64 = megabits
-            .filter(|megabits| (1..=10_000).contains(megabits))
-            .context("expected a bandwidth from 1 to 10000 Mbit/s, such as `bandwidth 2`")?;
-        run.cluster_mut().set_bandwidth(megabits * 1_000_000, size);
-        Ok(format!("Every link now carries {megabits} Mbit/s"))
+    fn size(message: &Message) -> usize {
+        const HEADERS: usize = 150;
+        if let Message::Request(request) = message {
+            HEADERS + request.task.part.bytes.len()
+        } else if let Message::Piece { bytes, .. } = message {
+            HEADERS + bytes.len()
+        } else {
+            HEADERS
+        }
     }
 
     fn state(node: &Node) -> State {

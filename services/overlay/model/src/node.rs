@@ -9,7 +9,7 @@ use overlay_protocol::{
     self as overlay, Config, Forwarded, Message, Notification, Operation, Overlay, Part, Range,
     Report, SubtreeHash, Task, Topology, View, WordCount, WorkResult,
 };
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
+use protocol::{Effect, Input, LinkReport, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -203,12 +203,22 @@ impl Protocol for Node {
     type Record = Infallible;
     type View = View;
 
+    const USES_HINTS: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
         let Some(input) = self.translate(input) else { return };
         let mut effects = Outbox::default();
         self.overlay.step(now, input, &mut effects);
         effects.drain().for_each(|effect| self.perform(effect, out));
+    }
+
+    fn on_resume(&mut self, duration: Duration) {
+        self.overlay.on_resume(duration);
+    }
+
+    fn set_links(&mut self, report: &LinkReport) {
+        self.overlay.set_links(report);
     }
 
     fn view(&self) -> View {

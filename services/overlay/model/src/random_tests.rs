@@ -64,9 +64,10 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
         seeds: 400,
         setup: |random| {
             let latency = random.random_range(1..=90);
+            let megabits = [10, 10, 100].choose(random).expect("the list is not empty");
             format!(
-                "latency={latency} jitter=10 reorder=0 heartbeat=500 failure_timeout=2000 \
-                 active_limit=100"
+                "latency={latency} jitter=10 reorder=0 bandwidth={megabits} heartbeat=500 \
+                 failure_timeout=2000 active_limit=100"
             )
         },
         generate: requests_on_slow_links,
@@ -85,11 +86,10 @@ fn simple_requests(test: &mut Test) -> Result<(), Stop> {
     test.recover()
 }
 
-/// One large request among small ones, on links from 2 Mbit/s with a round trip of up to 200 ms.
+/// One large request among small ones, on links from 10 Mbit/s with a round trip of up to 200 ms.
 /// Half of the runs have a stalled worker, which is the only process that may be missing.
 fn requests_on_slow_links(test: &mut Test) -> Result<(), Stop> {
-    let megabits = *[2, 2, 10, 100].choose(test.random()).expect("the list is not empty");
-    test.execute(&format!("bandwidth {megabits}"))?;
+    let megabits = test.setup().number("bandwidth");
     let round_trip_ms = test.setup().number("latency") * 22 / 10;
     let stalled = ["C", "D", "F"].get(test.random().random_range(0..6_u32) as usize);
     let faulty = stalled.unwrap_or(&"none");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use overlay_protocol::{Event, Forwarded, Message, Notification, Operation, Role, Team};
+use overlay_protocol::{Event, Message, Notification, Operation, Role, Team};
 use protocol::NodeId;
 use simulator::{NarratedStep, Rule, Sentence, Trigger, list, rule};
 
@@ -11,9 +11,6 @@ use crate::node::Timer;
 use crate::{OverlayModel, TOPOLOGY, name};
 
 type Step<'a> = NarratedStep<'a, OverlayModel>;
-
-/// Shorter round trips are deducted too, but would only distract from the rest of the sentence.
-const NOTABLE_ROUND_TRIP_MS: u128 = 50;
 
 const FORWARD: Rule = rule!(
     "A process adds itself to a request's hops, and forwards the request to all its children",
@@ -71,13 +68,6 @@ const LIMIT: Rule = rule!(
     "protocol/src/leader_queue.rs",
     admit,
     "if self.queue_has_room"
-);
-
-const ROUND_TRIP: Rule = rule!(
-    "A child deducts the measured round trip from its timeout, so that its response is in time",
-    "protocol/src/additions/round_trip.rs",
-    deduct_round_trip,
-    "task.timeout ="
 );
 
 const PIECES: Rule = rule!(
@@ -196,7 +186,10 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
         Message::Cancel(_) if is_ignored => {
             (format!("receives Cancel from {from} for a request that is not active"), LATE_CANCEL)
         }
-        Message::Request(request) => on_request(step, &from, request),
+        Message::Request(request) => {
+            let timeout = request.task.timeout.as_millis();
+            (format!("gets a request from {from} with {timeout} ms left"), rule_of_request(step))
+        }
         Message::Piece { .. } => (format!("receives a piece of a payload from {from}"), PIECES),
         Message::PieceReceived { .. } => {
             (format!("learns that a piece has reached {from}"), PIECES)
@@ -211,25 +204,13 @@ fn on_message(step: &Step<'_>, from: NodeId, message: &Message) -> (String, Rule
             (format!("receives “{}” from {from}", reason(*why)), GATHER)
         }
         Message::Cancel(_) => (format!("drops the request that {from} has cancelled"), CANCEL),
-        Message::Heartbeat { two_way: true, .. } => {
+        Message::Heartbeat { two_way: true } => {
             (format!("receives a heartbeat from {from}"), HEARTBEAT)
         }
-        Message::Heartbeat { two_way: false, .. } => {
+        Message::Heartbeat { two_way: false } => {
             (format!("learns that {from} has not heard from it recently"), HEARTBEAT)
         }
         Message::Leaving => (format!("learns that {from} is shutting down"), HEARTBEAT),
-    }
-}
-
-fn on_request(step: &Step<'_>, from: &str, request: &Forwarded) -> (String, Rule) {
-    let timeout = request.task.timeout.as_millis();
-    let cause = format!("gets a request from {from} with {timeout} ms left");
-    let round_trip = request.echo.map(|echo| step.protocol.now.saturating_sub(echo).as_millis());
-    match round_trip.filter(|round_trip| NOTABLE_ROUND_TRIP_MS <= *round_trip) {
-        Some(round_trip) => {
-            (format!("{cause}, deducts a round trip of {round_trip} ms"), ROUND_TRIP)
-        }
-        None => (cause, rule_of_request(step)),
     }
 }
 

@@ -35,7 +35,7 @@ fn extreme_setups_and_actions_raise_no_false_alarm() {
 
 #[test]
 fn invalid_requests_are_rejected() {
-    for words in ["", "process blue", "count bytes=1000001", "work 61000ms", "count hops=G", "x=1"]
+    for words in ["", "process blue", "count bytes=4000001", "work 61000ms", "count hops=G", "x=1"]
     {
         assert!(matches!(run("", &format!("request A {words}")), Err(Stop::Invalid(_))), "{words}");
     }

@@ -28,7 +28,7 @@ mod hooks;
 mod overload;
 pub(crate) mod pieces;
 mod reports;
-pub(crate) mod round_trip;
+mod round_trip;
 mod splitting;
 mod window;
 
@@ -43,7 +43,7 @@ pub struct Additions {
     pub detours: bool,
     /// A process drops a request that nobody is waiting for.
     pub cancellation: bool,
-    /// A child deducts the round trip, which heartbeats measure, from its timeout.
+    /// A parent deducts the link's round trip from a child's timeout.
     pub round_trip: bool,
     /// A large payload travels in pieces.
     pub pieces: bool,

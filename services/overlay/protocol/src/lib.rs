@@ -13,7 +13,7 @@
 //! - A request never visits a process twice.
 //! - A failed, slow or busy neighbor affects only its own contribution, and is named as missing.
 //!   That neighbor receives requests again as soon as heartbeats work in both directions.
-//! - A slow or long link is not a failure. From 2 Mbit/s and up to a round trip of 200 ms, a large
+//! - A slow or long link is not a failure. From 10 Mbit/s and up to a round trip of 200 ms, a large
 //!   request delays a small one by at most a second.
 //!
 //! # Limits
@@ -43,14 +43,13 @@ mod work;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol, RequestId};
+use protocol::{Input, LinkReport, NodeId, Outbox, Protocol, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
 pub use self::additions::Additions;
 use self::additions::heartbeats::Liveness;
 use self::additions::pieces::Transfers;
-use self::additions::round_trip::RemoteClock;
 use self::leader_queue::{ActiveRequest, NewRequest, Subrequest};
 pub use self::message::{Forwarded, Message};
 pub use self::topology::{ProcessInfo, Role, Topology};
@@ -137,7 +136,8 @@ enum Caller {
 #[derive(Debug, Default)]
 struct Neighbor {
     liveness: Liveness,
-    clock: RemoteClock,
+    /// The round trip in the host's latest report.
+    round_trip: Option<Duration>,
     transfers: Transfers,
 }
 
@@ -173,6 +173,8 @@ impl Protocol for Overlay {
     type Record = std::convert::Infallible;
     type View = View;
 
+    const USES_HINTS: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         self.now = now;
         self.skipped.clear();
@@ -204,6 +206,12 @@ impl Protocol for Overlay {
     fn on_resume(&mut self, duration: Duration) {
         for neighbor in self.neighbors.values_mut() {
             neighbor.liveness.last_heard += duration;
+        }
+    }
+
+    fn set_links(&mut self, report: &LinkReport) {
+        for (peer, neighbor) in &mut self.neighbors {
+            neighbor.round_trip = report.round_trips.get(peer).copied();
         }
     }
 
@@ -289,8 +297,7 @@ impl Overlay {
                 self.discard_pieces(from, id);
                 self.cancel(Caller::Peer(from, id), out);
             }
-            Message::Heartbeat { two_way, clock } => {
-                self.read_clock(from, clock);
+            Message::Heartbeat { two_way } => {
                 self.on_heartbeat(from, two_way, out);
                 // If all pieces in flight were lost, no acknowledgment will trigger the next one.
                 self.send_pieces(from, out);
@@ -307,8 +314,7 @@ impl Overlay {
 
     /// Takes on a neighbor's request, whose payload has arrived.
     fn accept(&mut self, from: NodeId, request: Forwarded, out: &mut Outbox<Self>) {
-        let Forwarded { id, mut task, hops, echo, .. } = request;
-        self.deduct_round_trip(&mut task, echo);
+        let Forwarded { id, task, hops, .. } = request;
         self.on_request(Caller::Peer(from, id), task, hops, out);
     }
 

@@ -1,7 +1,6 @@
 //! The messages that neighbors exchange.
 
 use std::fmt::{self, Debug};
-use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{NodeId, RequestId};
@@ -28,8 +27,6 @@ pub enum Message {
         /// Whether the sender has recently received messages from the receiver. This detects links
         /// that work in only one direction.
         two_way: bool,
-        /// The time on the sender's clock, for [`Forwarded::echo`].
-        clock: Duration,
     },
     /// The final heartbeat of a process that is shutting down. It still completes earlier requests.
     Leaving,
@@ -60,17 +57,14 @@ pub struct Forwarded {
     pub task: Task,
     /// The processes that the request has visited, ending with the sender.
     pub hops: Vec<NodeId>,
-    /// What the receiver's clock showed when this request was sent, as far as the sender can tell
-    /// from heartbeats. When the request arrives, that clock is one round trip ahead of this.
-    pub echo: Option<Duration>,
     /// If this is not zero, the task's part is empty, and its bytes arrive as [`Message::Piece`].
     pub bytes_in_pieces: usize,
 }
 
 impl Forwarded {
-    /// Returns a request that carries its whole payload, and no echo.
+    /// Returns a request that carries its whole payload.
     pub fn new(id: RequestId, task: Task, hops: Vec<NodeId>) -> Self {
-        Self { id, task, hops, echo: None, bytes_in_pieces: 0 }
+        Self { id, task, hops, bytes_in_pieces: 0 }
     }
 
     /// Returns the request's range of the client's payload, however its bytes travel.
@@ -101,7 +95,7 @@ impl Debug for Message {
                 write!(f, "Response({request_id:?}, {outcome:?})")
             }
             Self::Cancel(request_id) => write!(f, "Cancel({request_id:?})"),
-            Self::Heartbeat { two_way, .. } => write!(f, "Heartbeat {{ two_way: {two_way} }}"),
+            Self::Heartbeat { two_way } => write!(f, "Heartbeat {{ two_way: {two_way} }}"),
             Self::Leaving => f.write_str("Leaving"),
             Self::Piece { request_id, offset, bytes } => {
                 write!(f, "Piece({request_id:?}, {offset}+{})", bytes.len())

@@ -48,7 +48,7 @@ fn step(process: &mut Overlay, input: Input<Overlay>) -> Vec<Effect<Overlay>> {
 #[test]
 fn silence_counts_only_while_the_process_runs() {
     let mut leader = process(A, Topology::two_hosts());
-    step(&mut leader, Input::Message(B, Message::Heartbeat { two_way: true, clock: ms(0) }));
+    step(&mut leader, Input::Message(B, Message::Heartbeat { two_way: true }));
     leader.on_resume(ms(60_000));
     for (now, is_down) in [(ms(62_500), false), (ms(63_500), true)] {
         let mut out = Outbox::default();
@@ -100,7 +100,7 @@ fn messages_from_unknown_processes_are_ignored() {
     let mut leader = process(A, Topology::two_hosts());
     let request =
         Message::Request(Forwarded::new(RequestId(1), task(Operation::Process), vec![NodeId(9)]));
-    for message in [request, Message::Heartbeat { two_way: false, clock: ms(0) }] {
+    for message in [request, Message::Heartbeat { two_way: false }] {
         assert!(step(&mut leader, Input::Message(NodeId(9), message)).is_empty());
     }
     assert!(step(&mut leader, Input::Unreachable(NodeId(9))).is_empty());

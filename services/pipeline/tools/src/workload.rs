@@ -86,6 +86,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         is_target: |view| View::deserialize(view).is_ok_and(|view| view.active_master().is_some()),
         is_recovered: |views| Ok(is_recovered(&parse_views(views)?)),
         fails_over: false,
+        is_timed: None,
         // A long fault exceeds the 10 s of a legacy node, and the longest pause of the results.
         timing: Timing {
             settings: &[INTERVAL],

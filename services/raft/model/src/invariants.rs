@@ -90,6 +90,7 @@ pub(crate) const ALL: &[Invariant] = &[
     AT_MOST_ONCE,
     LEASE_DURATION,
     RECOVERY,
+    Invariant::PROGRESS,
 ];
 
 /// The invariants that rely on every log being the result of earlier elections and replication.

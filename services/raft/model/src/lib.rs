@@ -8,7 +8,7 @@
 //! | `clients.rs` | the requests, and the checks of their responses |
 //! | `clients/history.rs` | the history for the linearizability checker |
 //! | `clients/watcher.rs` | the checks of the changes that the stores report |
-//! | `recovery.rs` | the checks of progress after the faults have ended |
+//! | `recovery.rs` | the checks of progress, with and without lasting faults |
 //! | `bugs.rs` | the injected bugs |
 //! | `random_tests.rs` | the random settings, faults and adversaries |
 //! | `random_tests/workload.rs` | the random requests |
@@ -30,7 +30,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use protocol::NodeId;
-use raft_protocol::{ConfChange, Config, Configuration, Member, MemberRole, Route, Timer};
+use raft_protocol::{
+    ConfChange, Config, Configuration, Member, MemberRole, Route, StateMachine as _, Timer,
+};
+use raft_store::Store;
 use raft_store::replicated::{Message, Raft, Record, Request};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -49,6 +52,8 @@ pub static SIMULATION: Simulation = Simulation::of::<RaftModel>();
 simulator::export_to_webassembly!(SIMULATION);
 
 const NODES_LIMIT: u64 = 9;
+/// The approximate size of a message without its commands.
+const HEADER_BYTES: usize = 100;
 
 /// The model of Raft and its store.
 pub struct RaftModel {
@@ -77,6 +82,7 @@ impl Model for RaftModel {
             .in_textbook(1),
         Parameter::addition("pre_vote", "Pre-vote: ask before starting a new term"),
         Parameter::addition("check_quorum", "Check-quorum: step down without a majority"),
+        Parameter::addition("handover", "Handover: a leader behind a slow link steps down"),
         Parameter::addition("successor", "Successor: the node after the leader times out first"),
         Parameter::addition("fast_failover", "Fast failover: time out on a broken connection"),
         Parameter::addition("backoff", "Backoff: longer timeouts while elections fail"),
@@ -122,6 +128,7 @@ impl Model for RaftModel {
         // The additions.
         "pre-vote",
         "check-quorum",
+        "handover",
         "successor",
         "backoff",
         "fast-failover",
@@ -147,6 +154,7 @@ impl Model for RaftModel {
             lab_timers: setup.is_on("lab_timers"),
             pre_vote: setup.is_on("pre_vote"),
             check_quorum: setup.is_on("check_quorum"),
+            handover: setup.is_on("handover"),
             prefers_successor: setup.is_on("successor"),
             fast_failover: setup.is_on("fast_failover"),
             election_doublings: (setup.number("backoff") * setup.number("doublings")) as u32,
@@ -232,6 +240,21 @@ impl Model for RaftModel {
 
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
         recovery::recover(run)
+    }
+
+    fn serve(run: &mut Run<Self>, node: NodeId, deadline: Duration) -> Result<bool, Stop> {
+        recovery::serve(run, node, deadline)
+    }
+
+    fn size(message: &Message) -> usize {
+        let commands: Vec<_> = if let Message::AppendEntries(request) = message {
+            request.entries.iter().filter_map(|entry| entry.command()).collect()
+        } else if let Message::Propose(_, _, command) = message {
+            vec![command]
+        } else {
+            Vec::new()
+        };
+        HEADER_BYTES + commands.into_iter().map(Store::command_bytes).sum::<usize>()
     }
 
     fn on_down(&mut self, node: NodeId, now: Duration) {

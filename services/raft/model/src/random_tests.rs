@@ -158,6 +158,21 @@ pub(crate) const ALL: &[RandomTest<RaftModel>] = &[
         generate: lose_power,
         covers: &[(HISTORIES, 20), ("lost records", 100)],
     },
+    RandomTest {
+        name: "liveness",
+        seeds: 120,
+        setup: |random| {
+            let nodes = choose(random, &[3, 3, 4, 5, 5]);
+            let latency = choose(random, &[1, 1, 15, 70]);
+            let bandwidth = choose(random, &["", "", "bandwidth=10 value_bytes=60000"]);
+            format!(
+                "nodes={nodes} {MILD_NETWORK} latency={latency} jitter=40 reorder=0 false_hints=10 \
+                 {bandwidth}"
+            )
+        },
+        generate: keep_faults,
+        covers: &[("elections", 120)],
+    },
 ];
 
 /// Draws the settings of the nodes. The election timeout must exceed a round trip (§5.6).
@@ -199,11 +214,20 @@ fn random_faults(test: &mut Test, nemesis: Nemesis) -> Result<(), Stop> {
     finish(test, workload)
 }
 
+/// After a few seconds of chaos, a minority keeps its faults for good.
+fn keep_faults(test: &mut Test) -> Result<(), Stop> {
+    let mut workload = Workload::random(test, 0.0);
+    let nemesis = choose(test.random(), &[Nemesis::MILD, Nemesis::HARSH]);
+    test.set_nemesis(nemesis);
+    workload.run_for(test, FAULTS_DURATION, ms(20))?;
+    test.check_progress()
+}
+
 /// The clients keep running while the faults end, so that they see any damage left behind.
 fn finish(test: &mut Test, mut workload: Workload) -> Result<(), Stop> {
     test.set_nemesis(Nemesis::default());
     test.execute("heal")?;
-    test.execute("network loss=0 spikes=0 stalls=0 hints=0")?;
+    test.execute("network loss=0 spikes=0 stalls=0 hints=0 false_hints=0")?;
     for node in test.cluster().members() {
         test.schedule(Duration::ZERO, format!("start {node}"));
     }

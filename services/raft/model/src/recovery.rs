@@ -1,5 +1,5 @@
 //! The `recover` command, which checks that the cluster makes progress once the faults end, and
-//! then checks the whole history.
+//! then checks the whole history. This file also has the client for the `progress` command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +52,27 @@ pub(crate) fn recover(run: &mut Run<RaftModel>) -> Result<(), Stop> {
     }
     let Clients { history, counts, .. } = &mut run.model_mut().clients;
     Ok(history.check(counts)?)
+}
+
+/// Sends a put or a get, and returns whether it has succeeded by the deadline.
+pub(crate) fn serve(
+    run: &mut Run<RaftModel>,
+    node: NodeId,
+    deadline: Duration,
+) -> Result<bool, Stop> {
+    let time = run.now().as_millis();
+    let words = if time.is_multiple_of(3) { "get k0" } else { &format!("put k0 probe-{time}") };
+    let sent = run.request(node, words)?;
+    let outcome = run.wait_for(deadline, |_, notification| {
+        if matches!(notification, Notification::Failed(id, _) if *id == sent) {
+            return Some(false);
+        }
+        matches!(notification, Notification::Response(id, ..) if *id == sent).then_some(true)
+    })?;
+    if outcome.is_none() {
+        run.request(node, &format!("cancel {}", sent.0))?;
+    }
+    Ok(outcome == Some(true))
 }
 
 /// The timing that progress needs (§5.6 of the paper): a round trip and a heartbeat are shorter

@@ -45,6 +45,12 @@ const CHECK_QUORUM: Rule = rule!(
     check_quorum,
     "!self.is_quorum(&active)"
 );
+const HANDOVER: Rule = rule!(
+    "Handover: a leader that is much farther from a majority than a follower gives up its job",
+    "protocol/src/additions/handover.rs",
+    closer_voter,
+    "let closer"
+);
 const COMMIT_BROADCAST: Rule = rule!(
     "Commit broadcast: the leader sends a new commit index before its next heartbeat",
     "protocol/src/additions/commit_broadcast.rs",
@@ -148,12 +154,7 @@ fn on_timeout(step: &Step, timer: Timer, config: &Config) -> Sentence {
     let me = step.node;
     match timer {
         Timer::Election => elections::on_timeout(step, config),
-        Timer::Heartbeat if step.after.role != RoleView::Leader => Sentence::new(
-            format!(
-                "{me} steps down because it has not heard from a majority for an election timeout"
-            ),
-            CHECK_QUORUM,
-        ),
+        Timer::Heartbeat if step.after.role != RoleView::Leader => on_step_down(step),
         Timer::Heartbeat => replication::on_heartbeat(step),
         Timer::Flush => replication::on_flush(step),
         Timer::Commit => Sentence::routine(
@@ -165,6 +166,18 @@ fn on_timeout(step: &Step, timer: Timer, config: &Config) -> Sentence {
             Sentence::new(format!("{me} gives up on the leadership transfer"), Rule::NONE)
         }
     }
+}
+
+fn on_step_down(step: &Step) -> Sentence {
+    let me = step.node;
+    let (text, rule) = match step
+        .sent()
+        .find(|(_, sent)| matches!(sent, Message::TimeoutNow { .. }))
+    {
+        Some((to, _)) => (format!("its links are slow, and asks {to} to take over"), HANDOVER),
+        None => ("it has not heard from a majority for an election timeout".into(), CHECK_QUORUM),
+    };
+    Sentence::new(format!("{me} steps down because {text}"), rule)
 }
 
 fn on_message(step: &Step, from: NodeId, message: &Message, config: &Config) -> Sentence {

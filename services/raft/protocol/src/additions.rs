@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `pre_vote.rs` | a server that returns from a partition deposes a healthy leader |
 //! | `check_quorum.rs` | a leader without a majority keeps its clients waiting |
+//! | `handover.rs` | a leader behind a slow link slows every request down |
 //! | `successor.rs` | a failover takes longer, and may split the vote |
 //! | `fast_failover.rs` | followers wait a whole timeout for a leader whose process has exited |
 //! | `backoff.rs` | a cluster that is slower than its timeouts never elects a leader |
@@ -25,8 +26,8 @@
 //! | `forwarding.rs` | a client must find the leader itself |
 //! | `bootstrap.rs` | servers that have lost their disks form a second cluster |
 //! | `strict_reconfiguration.rs` | removing a live voter while another is dead stops the cluster |
-//! | `keep_alive.rs` | a long message looks like a dead server |
-//! | `link_margin.rs` | followers behind a long or congested link depose a healthy leader |
+//! | `keep_alive.rs` | a server whose messages wait behind bulk data looks dead |
+//! | `link_margin.rs` | followers behind long links depose a healthy leader |
 //! | `clock.rs` | servers disagree about when a lease expires |
 //! | `suspension.rs` | a leader that was suspended expires the leases of live clients |
 //! | `validation.rs` | a corrupt message stops a server, or uses up its terms |
@@ -40,6 +41,7 @@ mod commit_broadcast;
 mod fast_backtracking;
 mod fast_failover;
 pub(crate) mod forwarding;
+mod handover;
 mod hooks;
 mod keep_alive;
 mod link_margin;

@@ -23,6 +23,8 @@ pub struct Config {
     /// Whether a leader without a majority steps down, and followers that can hear their leader
     /// refuse to vote.
     pub check_quorum: bool,
+    /// Whether a leader that is far from a majority steps down in favor of a closer voter.
+    pub handover: bool,
     /// Whether the voter after the leader, by id, times out first.
     pub prefers_successor: bool,
     /// Whether a follower times out early when its connection to the leader breaks.
@@ -71,6 +73,7 @@ impl Config {
             lab_timers: false,
             pre_vote: true,
             check_quorum: true,
+            handover: true,
             prefers_successor: true,
             fast_failover: true,
             election_doublings: 4,
@@ -92,6 +95,7 @@ impl Config {
             lab_timers: true,
             pre_vote: false,
             check_quorum: false,
+            handover: false,
             prefers_successor: false,
             fast_failover: false,
             election_doublings: 0,

@@ -91,7 +91,7 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::{NodeId, RequestId};
+use protocol::{LinkReport, NodeId, RequestId};
 use rand::rngs::StdRng;
 
 use self::additions::background_writes::BackgroundWrites;
@@ -169,7 +169,7 @@ pub struct Raft<S: StateMachine> {
 
     // The additions.
     writes: BackgroundWrites,
-    link_margin: Duration,
+    links: LinkReport,
     /// When the last message from a leader arrived. With lease reads, it is initially the time at
     /// which this server started.
     last_heard: Option<Duration>,

@@ -267,23 +267,22 @@ impl<S: StateMachine> Raft<S> {
         if !is_member && self.transfer.is_none() {
             self.broadcast_commit_index(out);
             // The last voter cannot be removed, so there is another one.
-            let Some(target) = self.most_up_to_date_voter() else { return };
-            out.send(target, Message::TimeoutNow { term: self.current_term });
-            self.become_follower(self.current_term, None, out);
+            let Some(target) = self.most_up_to_date(self.other_voters()) else { return };
+            self.hand_over(target, out); // handover.rs
         }
     }
 
-    fn most_up_to_date_voter(&self) -> Option<NodeId> {
+    pub(crate) fn most_up_to_date(&self, nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let progress = |node: &NodeId| {
             leader.progress.get(node).map(|known| (known.match_index, known.last_heard))
         };
-        self.other_voters().max_by_key(progress)
+        nodes.max_by_key(progress)
     }
 
     fn start_transfer(&mut self, origin: Origin, target: Option<NodeId>, out: &mut Outbox<Self>) {
         let election_timeout = self.response_timeout();
-        let Some(target) = target.or_else(|| self.most_up_to_date_voter()) else {
+        let Some(target) = target.or_else(|| self.most_up_to_date(self.other_voters())) else {
             return self.reject(origin, Error::NoTransferTarget, out);
         };
         if target == self.config.me {
@@ -301,7 +300,7 @@ impl<S: StateMachine> Raft<S> {
             return self.reject(origin, Error::NoTransferTarget, out);
         }
         self.transfer = Some(Transfer { target, origin, requested: false });
-        out.arm(Timer::Transfer, election_timeout);
+        out.arm(Timer::Transfer, self.timeout_for(Some(target)));
         self.request_election_when_ready(target, out);
     }
 

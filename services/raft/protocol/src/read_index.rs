@@ -303,11 +303,11 @@ impl<S: StateMachine> Raft<S> {
 
     /// Retries the oldest request without a response, because a message may have been lost.
     pub(crate) fn retry_read_index(&mut self, out: &mut Outbox<Self>) {
-        let election_timeout = self.response_timeout();
+        let timeout = self.timeout_for(self.leader);
         let leader = self.leader;
         let Some(mut oldest) = self.reads.requested.first_entry() else { return };
         let since = &mut oldest.get_mut().0;
-        if self.now.saturating_sub(*since) > election_timeout
+        if self.now.saturating_sub(*since) > timeout
             && let Some(leader) = leader
         {
             *since = self.now;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::Outbox;
+use protocol::{LinkReport, Outbox};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
@@ -41,7 +41,7 @@ impl<S: StateMachine> Raft<S> {
             role: Role::Follower,
             leader: None,
             writes: BackgroundWrites::default(),
-            link_margin: Duration::ZERO,
+            links: LinkReport::default(),
             last_heard: None,
             leader_time: (Term(0), Time(0)),
             leader_disconnected: false,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol};
+use protocol::{Input, LinkReport, NodeId, Outbox, Protocol};
 
 use crate::{
     AppendEntries, AppendEntriesResponse, Message, Notification, Raft, Record, Request,
@@ -20,7 +20,7 @@ impl<S: StateMachine> Protocol for Raft<S> {
     type Record = Record<S>;
     type View = View<S::Summary>;
 
-    const USES_LINK_MARGIN: bool = true;
+    const USES_HINTS: bool = true;
 
     #[inline(never)]
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
@@ -40,8 +40,12 @@ impl<S: StateMachine> Protocol for Raft<S> {
         self.discount_suspension(duration);
     }
 
-    fn set_link_margin(&mut self, margin: Duration) {
-        self.link_margin = margin;
+    fn set_links(&mut self, report: &LinkReport) {
+        self.links.clone_from(report);
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.voters().collect()
     }
 
     fn view(&self) -> Self::View {
@@ -203,6 +207,9 @@ impl<S: StateMachine> Raft<S> {
         let has_lost_quorum = self.check_quorum();
         if has_lost_quorum {
             return self.become_follower(self.current_term, None, out);
+        }
+        if let Some(target) = self.closer_voter() {
+            return self.hand_over(target, out);
         }
         self.start_round();
         if self.config.pipelining {

@@ -114,6 +114,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::SLOW,
             MinimumSize {
                 nodes: 2,
                 faults: &[],
@@ -139,6 +140,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         is_recovered: |views| Ok(has_one_leader(&parse_views(views)?)),
         // The clients fail over themselves, which `progress` checks.
         fails_over: false,
+        is_timed: Some(|_| true),
         // With a short log, a node that was down for a few seconds needs a snapshot. A long fault
         // exceeds the 10 s that a request, a watch or an outage may take.
         timing: Timing {
@@ -172,6 +174,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
         results.extend(partitions::check(history));
         results
     },
+    nemesis: NemesisConfig { is_timed: None, ..WORKLOAD.nemesis },
     ..WORKLOAD
 };
 

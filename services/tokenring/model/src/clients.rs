@@ -199,7 +199,7 @@ impl Clients {
                     }
                 }
                 Notification::Membership(_) => self.counts.count("view changes"),
-                Notification::Ready(_) | Notification::Event(_) => (),
+                Notification::Ready(_) | Notification::TooSlow | Notification::Event(_) => (),
             }
         }
     }

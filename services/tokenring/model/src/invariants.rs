@@ -26,6 +26,7 @@ use crate::limits::Limits;
 pub(crate) const ALL: &[Invariant] = &[
     MUTUAL_EXCLUSION,
     LIVENESS,
+    Invariant::PROGRESS,
     FENCING_ORDER,
     NO_STALE_WRITE,
     ONE_TOKEN_PER_ROUND,
@@ -58,7 +59,8 @@ const NO_MESSAGE_TO_ITSELF: Invariant =
 
 /// Explains a violation that follows from more faults than the algorithm tolerates.
 pub(crate) fn broken_assumption(invariant: Invariant, limits: &Limits) -> Option<&'static str> {
-    let needs_clocks = [MUTUAL_EXCLUSION, FENCING_ORDER, LIVENESS].contains(&invariant);
+    let needs_clocks =
+        [MUTUAL_EXCLUSION, FENCING_ORDER, LIVENESS, Invariant::PROGRESS].contains(&invariant);
     let needs_disks = needs_clocks || invariant == ONE_TOKEN_PER_ROUND;
     if needs_disks && limits.has_lost_too_many_disks {
         Some(

@@ -113,6 +113,8 @@ impl Model for TokenRingModel {
         Parameter::advanced("warm_up", "Begin after the first election, 0 or 1", [0, 1, 1]),
     ];
     const LATENCY_MS: u64 = 40;
+    // The token becomes idle after two heartbeats, and only then visits the faulty nodes.
+    const TIME_BETWEEN_REQUESTS: Duration = Duration::from_millis(1_100);
     const REQUESTS: &[&str] =
         &["lock Ann", "renew Ann", "unlock Ann", "lock Bob", "try Eve", "start"];
     const ACTIONS: &[&str] = &["write Ann"];
@@ -232,6 +234,20 @@ impl Model for TokenRingModel {
 
     fn recover(run: &mut Run<Self>) -> Result<(), Stop> {
         invariants::check_progress(run)
+    }
+
+    fn serve(run: &mut Run<Self>, node: NodeId, deadline: Duration) -> Result<bool, Stop> {
+        // The lease is short, because a client that has given up still gets the lock later.
+        let id = run.request(node, "lock Zoe 50ms")?;
+        let is_granted = run.wait_for(deadline, |_, notification| {
+            let Notification::Response(request_id, response) = notification else { return None };
+            (*request_id == id).then_some(response.is_ok())
+        })?;
+        if is_granted != Some(true) {
+            return Ok(false);
+        }
+        run.request(node, "unlock Zoe")?;
+        Ok(true)
     }
 
     fn broken_assumption(run: &Run<Self>, invariant: Invariant) -> Option<String> {

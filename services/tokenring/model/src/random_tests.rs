@@ -1,7 +1,7 @@
 //! Runs with random faults, in which clients lock, renew, unlock, give up or vanish.
 //!
 //! A test only writes commands. The model checks the invariants after each step, and checks
-//! progress when the faults end.
+//! progress when the faults end, or while a minority keeps its faults.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -102,6 +102,22 @@ pub(crate) const ALL: &[RandomTest<TokenRingModel>] = &[
         },
         covers: &[("locked", 100), ("no majority", 100)],
     },
+    // The default settings, under faults that never heal.
+    RandomTest {
+        name: "liveness",
+        seeds: 800,
+        setup: |random| {
+            let nodes = choose(random, &[3, 3, 4, 5, 5]);
+            let latency = choose(random, &[1, 1, 5, 20, 40, 100]);
+            let bandwidth = choose(random, &[0, 0, 10, 100]);
+            format!(
+                "nodes={nodes} latency={latency} jitter=20 reorder=0 bandwidth={bandwidth} \
+                 hints=50 sync=5"
+            )
+        },
+        generate: run_with_lasting_faults,
+        covers: &[("locked", 100), ("unlocked", 100), ("kills", 50)],
+    },
     // Le Lann's ring is safe and live under any delays, as long as nothing is lost.
     RandomTest {
         name: "textbook",
@@ -165,6 +181,19 @@ fn run_under(test: &mut Test, nemesis: Nemesis) -> Result<(), Stop> {
     test.set_nemesis(nemesis);
     schedule_clients(test);
     (0..TICKS).try_for_each(|_| run_clients(test))
+}
+
+/// The first clients are few and quick, so that none of them is still waiting when the check times
+/// its own requests.
+fn run_with_lasting_faults(test: &mut Test) -> Result<(), Stop> {
+    test.set_nemesis(Nemesis::MILD);
+    for client in 1..=10 {
+        let node = random_node(test);
+        test.request(node, &format!("lock c{client} 300ms"))?;
+        let wait = random_time(test, 0..1_200);
+        test.run_for(wait)?;
+    }
+    test.check_progress()
 }
 
 /// Sixty clients ask random nodes for the lock, at random times.

@@ -10,16 +10,22 @@ pub(crate) const CIRCULATE: Rule = rule!(
     "if is_idle"
 );
 pub(crate) const SKIP: Rule = rule!(
-    "The token skips a node that does not respond",
+    "The token skips a node that is slow or does not respond",
     "protocol/src/lock/skipping.rs",
     suspect,
     "self.suspected.insert"
 );
 pub(crate) const SKIP_SILENT: Rule = rule!(
-    "The token skips a node that has not acknowledged the last announcement",
+    "The token skips a node that is slow or has not acknowledged the last announcement",
     "protocol/src/lock/skipping.rs",
     suspect_silent_nodes,
     "for node in"
+);
+pub(crate) const STEP_ASIDE: Rule = rule!(
+    "A node whose links are much slower than the others' sends its clients to another node",
+    "protocol/src/lock/slow_nodes.rs",
+    step_aside_if_slow,
+    "if self.is_slow()"
 );
 pub(crate) const REQUEST: Rule = rule!(
     "A node with waiting clients requests the token (Suzuki and Kasami)",

@@ -273,6 +273,9 @@ fn notified(step: &Step<'_>, notification: &Notification, clients: &Clients) -> 
         Notification::Ready(false) => {
             Sentence::new("stops accepting clients for lack of a majority", rules::NO_MAJORITY)
         }
+        Notification::TooSlow => {
+            Sentence::new("stops accepting clients, because its links are slow", rules::STEP_ASIDE)
+        }
         Notification::Event(Event::Created(token)) => {
             let verb = if step.before.has_token { "turns its token into" } else { "creates" };
             let is_elected = matches!(step.trigger, Trigger::Message(_, Message::Vote(_)));
@@ -349,6 +352,9 @@ fn rejection_rule(step: &Step<'_>, id: RequestId, error: Error, clients: &Client
         Error::NotHeld => rules::UNLOCK,
         Error::Stopping if step.after.waiting < step.before.waiting => rules::LEAVE,
         Error::Taken if !is_request => rules::REJECT_TRY,
+        Error::NoMajority if step.notifications().any(|it| matches!(it, Notification::TooSlow)) => {
+            rules::STEP_ASIDE
+        }
         Error::NoMajority if !is_request => rules::NO_MAJORITY,
         Error::Stopping | Error::Taken | Error::NoMajority | Error::QueueFull => {
             rules::ADMIT_CLIENT

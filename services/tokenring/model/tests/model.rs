@@ -58,13 +58,35 @@ fn invariants_hold_with_the_faults_of_the_page() {
     }
 }
 
-/// The token is lost on its way, so each node takes the other for its last holder. The pause makes
-/// both start their next election at the same moment.
+/// The token is lost on its way, so each node takes the other for its last holder. Both then start
+/// their next election at the same moment.
 #[test]
 fn candidates_that_disagree_about_the_last_holder_do_not_split_the_vote_forever() {
     let lines = run("setup nodes=2 heartbeat=100 timeout=900 latency=2 jitter=0;run 526ms;\
-         partition n1;run 5s;pause n1 n2;run 1s;heal;resume n1 n2;run 100ms;recover");
+         partition n1;run 5s;heal;fire n1 TokenLost;fire n2 TokenLost;run 100ms;recover");
     assert!(lines.contains("does not vote for") && !lines.contains("Violated"), "{lines}");
+}
+
+#[test]
+fn first_election_succeeds_on_long_links() {
+    let lines = run("setup nodes=4 latency=100 jitter=0;request n1 lock Ann;until grants Ann;\
+         kill n1;until creates");
+    assert_eq!(lines.matches("requests votes").count(), 1, "{lines}");
+}
+
+#[test]
+fn idle_token_avoids_an_unreliable_node_until_it_has_recovered() {
+    let no_majority = "partition n2 to n1;partition n1 to n3;run 20s";
+    // Ann keeps the token at n1's predecessor, which therefore notices both lapses.
+    let lapse = "partition n1;run 1200ms;heal;run 600ms";
+    let two_lapses = format!("request n4 lock Ann;until grants Ann;{lapse};{lapse}");
+    for fault in [no_majority, &two_lapses] {
+        let lines = run(&format!("setup nodes=4;run 1s;{fault};skip 1ms MARK;run 5s;heal;run 20s"));
+        let (_, later) = lines.rsplit_once("MARK").unwrap();
+        let (avoided, recovered) = later.split_once("All partitions heal").unwrap();
+        assert!(avoided.contains("idle token") && !avoided.contains("token to n1"), "{lines}");
+        assert!(recovered.contains("idle token to n1"), "{lines}");
+    }
 }
 
 #[test]

@@ -21,7 +21,7 @@ mod view;
 
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, Protocol};
+use protocol::{Input, LinkReport, NodeId, Outbox, Protocol};
 
 pub use self::fencing::{FencingToken, MAX_NODE_ID};
 pub use self::lock::{RobustLock, majority, shorten_for_drift};
@@ -57,7 +57,7 @@ pub struct Config {
     pub quorum: Option<usize>,
     /// Whether a client's lock ends unless it is renewed.
     pub has_leases: bool,
-    /// Whether the token skips a node that does not respond.
+    /// Whether the token skips a node that is slow or does not respond.
     pub has_skipping: bool,
     /// Whether a node requests the token for its clients.
     pub has_requests: bool,
@@ -130,6 +130,8 @@ impl Protocol for TokenRing {
     type Record = Record;
     type View = View;
 
+    const USES_HINTS: bool = true;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         match self {
             Self::Textbook(node) => node.step(input, out),
@@ -140,6 +142,19 @@ impl Protocol for TokenRing {
     fn on_resume(&mut self, duration: Duration) {
         if let Self::Robust(node) = self {
             node.discount_suspension(duration);
+        }
+    }
+
+    fn set_links(&mut self, report: &LinkReport) {
+        if let Self::Robust(node) = self {
+            node.set_links(report);
+        }
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        match self {
+            Self::Textbook(_) => Vec::new(),
+            Self::Robust(node) => node.members(),
         }
     }
 

@@ -10,6 +10,8 @@
 //! | `lock/token.rs` | a message with the token is lost or duplicated | `regeneration` |
 //! | `lock/election.rs` | the token dies with its holder | `regeneration` |
 //! | `lock/skipping.rs` | the token is sent to a dead node on every lap | `skipping` |
+//! | `lock/slow_nodes.rs` | every client waits for one node's slow links | |
+//! | `lock/unreliable_nodes.rs` | the idle token gets stuck at a half-working node | |
 //! | `lock/lease.rs` | each side of a partition has a token | `majority` |
 //! | `lock/clients.rs` | a client is still working when the token is replaced | `leases` |
 //! | `fencing.rs` | a paused client writes after its lease | `fencing` |
@@ -37,13 +39,15 @@ mod membership;
 mod recovery;
 mod requests;
 mod skipping;
+mod slow_nodes;
 mod token;
+mod unreliable_nodes;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::{Input, NodeId, Outbox, RequestId};
+use protocol::{Input, LinkReport, NodeId, Outbox, RequestId};
 
 use self::clients::Waiter;
 use self::election::Election;
@@ -52,9 +56,10 @@ use self::lease::{Lease, Promise, Readiness};
 use self::membership::Changes;
 use self::recovery::Recovery;
 use self::token::TokenState;
+use self::unreliable_nodes::Lapses;
 use crate::{
-    Config, Error, FencingToken, Incarnation, Membership, Message, Record, Request, Ring, Stamp,
-    Timer, Token, TokenRing,
+    Ack, Config, Error, FencingToken, Incarnation, Membership, Message, Record, Request, Ring,
+    Stamp, Timer, Token, TokenRing,
 };
 
 /// Returns the smallest number of nodes that is more than half of `members`.
@@ -94,10 +99,13 @@ pub struct RobustLock {
     /// The number of elections that this node has started since it last heard of a token.
     attempts: u32,
     recovery: Recovery,
-    /// The incarnation of each peer and the time of its last acknowledgement.
-    acknowledged: BTreeMap<NodeId, (Incarnation, Duration)>,
-    /// Nodes that the token skips, because they do not respond.
+    /// Each peer's last acknowledgment, and when it arrived.
+    acknowledged: BTreeMap<NodeId, (Ack, Duration)>,
+    /// Nodes that the token skips, because they are slow or do not respond.
     suspected: BTreeSet<NodeId>,
+    lapses: BTreeMap<NodeId, Lapses>,
+    /// What the host has measured on this node's links.
+    links: LinkReport,
     waiters: VecDeque<Waiter>,
     is_leaving: bool,
     /// The request to leave, until the token is passed on.
@@ -130,6 +138,8 @@ impl RobustLock {
             recovery: Recovery::default(),
             acknowledged: BTreeMap::new(),
             suspected: BTreeSet::new(),
+            lapses: BTreeMap::new(),
+            links: LinkReport::default(),
             waiters: VecDeque::new(),
             is_leaving: false,
             leave_request: None,
@@ -141,6 +151,10 @@ impl RobustLock {
 
     fn me(&self) -> NodeId {
         self.config.me
+    }
+
+    pub(crate) fn members(&self) -> Vec<NodeId> {
+        self.ring.keys().copied().collect()
     }
 
     /// The number of members that it takes to create a token and give it a lease.
@@ -200,7 +214,7 @@ impl RobustLock {
     /// Handles a message. Any message but `Leave` shows that its sender responds again.
     fn on_message(&mut self, from: NodeId, message: Message, out: &mut Outbox<TokenRing>) {
         self.changes.heard_at.entry(from).and_modify(|at| *at = self.now);
-        if !matches!(message, Message::Leave) {
+        if !matches!(message, Message::Leave) && !self.links.slow.contains(&from) {
             self.clear_suspicion(from, out);
         }
         match message {
@@ -272,5 +286,6 @@ impl RobustLock {
             Input::Timeout(Timer::Membership) => self.request_change(out),
             Input::Request(request) => self.on_request(request, out),
         }
+        self.step_aside_if_slow(out);
     }
 }

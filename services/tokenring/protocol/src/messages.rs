@@ -184,6 +184,8 @@ pub struct Ack {
     pub promised_us: u64,
     /// The version of the sender's membership.
     pub version: FencingToken,
+    /// Whether the sender could use the token. If it can't, the idle token skips it.
+    pub can_serve: bool,
 }
 
 /// A request for a vote.
@@ -329,6 +331,8 @@ pub enum Notification {
     Revoked(FencingToken, RevokeReason),
     /// Whether this node is in contact with a majority that has a token.
     Ready(bool),
+    /// This node is no longer ready, because its links are much slower than the others'.
+    TooSlow,
     /// The members have changed. It precedes the first message to a new one.
     Membership(Membership),
     /// An event for the log and the console.
@@ -346,7 +350,7 @@ pub enum Error {
     QueueFull,
     /// This node is stopping.
     Stopping,
-    /// This node can't reach a majority that has a token.
+    /// This node can't reach a majority that has a token, or only over slow links.
     NoMajority,
     /// The client does not want to wait, but in Le Lann's ring no node can ask for the holder.
     CannotTry,
@@ -374,8 +378,8 @@ pub enum Event {
     Expired(FencingToken),
     /// The disk of this node was empty. It now counts toward majorities, from this round on.
     BecameVoter(u64),
-    /// This node cannot reach another one, so the token skips it.
+    /// Another node is slow or does not respond, so the token skips it.
     Suspected(NodeId),
-    /// A message from a suspected node has arrived.
+    /// A suspected node responds in time again.
     Recovered(NodeId),
 }

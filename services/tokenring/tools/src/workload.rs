@@ -94,6 +94,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::SLOW,
             MinimumSize {
                 nodes: 2,
                 faults: &[],
@@ -120,6 +121,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         },
         // A request for a held lock fails in a healthy ring too, so there is another checker.
         fails_over: false,
+        is_timed: Some(|operation| operation.name == "lock" && operation.input["try"] == false),
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing {
             settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],
@@ -152,6 +154,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
     nemesis: NemesisConfig {
         // No view shows a lost token. Only the operations do, which stop succeeding.
         is_recovered: |_| Ok(true),
+        is_timed: None,
         timing: Timing { settings: SHORT_LAP, ..WORKLOAD.nemesis.timing },
         quick_timing: Timing { settings: SHORT_LAP, ..WORKLOAD.nemesis.quick_timing },
         ..WORKLOAD.nemesis
@@ -266,7 +269,7 @@ async fn compete(
     try_share: f64,
     rest: Duration,
 ) -> Result<(), Failure> {
-    let nodes = client.nodes(ROLE).len();
+    let nodes = client.frontend().nodes(ROLE).len();
     let token_timeout = token_timeout(&client);
     let mut long_hold_at = Instant::now() + token_timeout;
     let mut current = client.number as usize;
@@ -306,7 +309,7 @@ async fn compete(
         operation.succeeded(Grant { fencing_token, valid_ms: Some(valid_ms.floor()) });
         let mut time = client.random.random_range(Duration::ZERO..=SHORT_HOLD_TIME);
         // One client sometimes holds the lock for so long that a fault begins or ends meanwhile.
-        if client.number == 0 && long_hold_at <= Instant::now() {
+        if client.number == 0 && long_hold_at <= Instant::now() && !client.is_measuring_latency() {
             time = token_timeout.mul_f64(client.random.random_range(0.2..1.3));
             let pause = token_timeout.mul_f64(client.random.random_range(2.0..6.0));
             long_hold_at = Instant::now() + time + pause;

@@ -129,7 +129,7 @@ impl ByzantineNode {
 
     fn send(&mut self, to: Peer, body: Body, out: &mut Outbox<Node>) {
         let from = if self.random.random_bool(0.9) { self.me.clone() } else { self.peer() };
-        out.send(to.node(), Message { from, to, ring: None, body });
+        out.send(to.node(), Message { from, to, relays: vec![], ring: None, body });
     }
 
     /// A random id, often close to that of another node, sometimes outside the circle.
@@ -205,6 +205,8 @@ impl ByzantineNode {
             successors: self.random_list(40, Self::peer),
             has_space: self.random.random(),
             leaving: self.random.random(),
+            is_aside: self.random.random(),
+            is_lossy: self.random.random(),
         }
     }
 

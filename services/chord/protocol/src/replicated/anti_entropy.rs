@@ -15,9 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{Purpose, ReplicatedStore};
 use crate::ring::RingHandle;
-use crate::{
-    Fingerprint, Id, Interval, Item, Key, Page, Peer, PeerRequest, PeerResponse, Proposal,
-};
+use crate::{Fingerprint, Id, Interval, Key, Page, Peer, PeerRequest, PeerResponse, Proposal};
 
 /// The maximum number of comparisons in one repair. The next round starts again.
 const ROUNDS_LIMIT: u32 = 8;
@@ -124,7 +122,6 @@ impl ReplicatedStore {
     /// Both nodes have all items that one of them had when the comparison began.
     fn finish_comparison(&mut self, peer: &Peer, ring: &mut RingHandle) {
         if let (Some(repair), Some(term)) = (self.repairs.remove(&peer.id), &mut self.term) {
-            ring.set_backlog(peer.id, 0);
             term.replicated.insert(peer.id, repair.counter);
             self.on_step_done(peer, ring);
         }
@@ -186,14 +183,12 @@ impl ReplicatedStore {
             return self.page_done(peer, ring);
         }
         ring.totals.repaired += items.len() as u64;
-        ring.set_backlog(peer.id, items.iter().map(Item::bytes).sum());
         let proposal = repair.proposal;
         self.call(peer, PeerRequest::Replicate(proposal, items), Purpose::Repair(proposal), ring);
     }
 
     fn page_done(&mut self, peer: &Peer, ring: &mut RingHandle) {
         let Some(repair) = self.repairs.get_mut(&peer.id) else { return };
-        ring.set_backlog(peer.id, 0);
         if !std::mem::take(&mut repair.resend) {
             repair.after = repair.up_to.take();
             if repair.after.is_none() {
@@ -212,7 +207,6 @@ impl ReplicatedStore {
     ) {
         if self.repairs.get(&peer.id).is_some_and(|repair| repair.proposal == proposal) {
             self.repairs.remove(&peer.id);
-            ring.set_backlog(peer.id, 0);
         }
         self.on_voter_timeout(peer, proposal, ring);
     }

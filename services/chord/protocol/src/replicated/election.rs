@@ -128,7 +128,7 @@ impl ReplicatedStore {
 
     pub(super) fn end_term(&mut self, ring: &mut RingHandle) {
         self.term = None;
-        std::mem::take(&mut self.repairs).into_keys().for_each(|peer| ring.set_backlog(peer, 0));
+        self.repairs.clear();
         self.abort_writes(ring);
     }
 

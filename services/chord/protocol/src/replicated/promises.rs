@@ -50,7 +50,11 @@ impl Promises {
             self.assignments.update(*part, |known| known.merge(assignment));
         }
         self.old_voters = self.old_groups().flat_map(|group| &group.voters).cloned().collect();
-        self.lease_end = self.lease_end.max(now.saturating_add(vote.lease));
+        // A voter confirms no earlier lease after its promise, so only its first report counts.
+        // It assumes a new lease at each restart, so a crash loop could stall the election.
+        if self.identity(from) != Some(vote.identity) {
+            self.lease_end = self.lease_end.max(now.saturating_add(vote.lease));
+        }
         self.promised.insert(from.clone(), (vote.identity, vote.info));
     }
 

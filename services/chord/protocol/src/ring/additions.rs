@@ -4,22 +4,56 @@
 
 use protocol::Outbox;
 
-use super::Ring;
-use crate::{Body, NodeInfo, Peer};
+use super::calls::PendingCall;
+use super::{Purpose, Ring};
+use crate::{Body, NodeInfo, Peer, PeerResponse};
 
 impl Ring {
     pub(super) fn before_round(&mut self, out: &mut Outbox<Self>) {
         self.detector.expire(self.now);
+        self.losses.expire(self.now);
         self.merging.rounds += 1;
         self.repeat_leave();
         self.repeat_announcement(out);
+        self.check_own_health(out);
+        self.check_slow_predecessor(out);
+        self.review_detours(out);
     }
 
-    pub(super) fn before_message(&mut self, from: &Peer, body: &Body, out: &mut Outbox<Self>) {
+    pub(super) fn before_message(
+        &mut self,
+        from: &Peer,
+        relays: &[Peer],
+        body: &Body,
+        out: &mut Outbox<Self>,
+    ) {
+        self.note_return_path(from, relays, body);
         if matches!(body, Body::Response { .. }) {
             self.mark_alive(from, out);
         }
+        if let Body::Response { response: PeerResponse::Info(info), .. } = body {
+            self.losses.on_info(from.id, info);
+            self.note_absence(from, info, out);
+        }
         self.check_sender(from, out);
+    }
+
+    pub(super) fn after_timeout(&mut self, call: &PendingCall, out: &mut Outbox<Self>) {
+        // A test of a route is expected to fail.
+        if matches!(call.purpose, Purpose::Detour) {
+            return;
+        }
+        // A lookup may have been lost at a third node.
+        if !matches!(call.purpose, Purpose::Lookup(_)) {
+            self.losses.on_timeout(call.peer.id, self.now);
+        }
+        self.count_timeout(&call.peer, call.sent_at, out);
+        self.look_for_detour(&call.peer, out);
+    }
+
+    pub(super) fn after_broken_link(&mut self, peer: &Peer, out: &mut Outbox<Self>) {
+        self.count_timeout(peer, self.now, out);
+        self.look_for_detour(peer, out);
     }
 
     pub(super) fn before_finish_stabilize(&mut self, successor: &Peer, info: &NodeInfo) {

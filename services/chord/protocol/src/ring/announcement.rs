@@ -45,7 +45,12 @@ impl Ring {
         let may_be_successor = self.config.additions.announcement
             && self.is_member()
             && self.is_before_successor(from.id);
-        if may_be_successor && !self.calls.has_pending(from.id) {
+        // Other calls don't count: on a slow link, one of them is always pending.
+        let is_asking =
+            self.calls.pending.values().any(|call| {
+                call.peer.id == from.id && matches!(call.purpose, Purpose::NewSuccessor)
+            });
+        if may_be_successor && !is_asking {
             self.call(from, PeerRequest::GetInfo, Purpose::NewSuccessor, out);
         } else if self.detector.is_suspected(from.id) {
             self.ping(from, out);

@@ -13,17 +13,16 @@ use protocol::{Outbox, RequestId};
 use super::{Caller, Phase, Ring, RingTimer, Upcall};
 use crate::{Body, Id, Message, NodeInfo, Peer, PeerRequest, PeerResponse};
 
-/// A request gets one extra timeout period for each chunk of this size queued ahead of it.
-const BYTES_PER_TIMEOUT: usize = 64 << 10;
+/// A transfer extends a call for at most this long, or a link that is always busy would keep a lost
+/// request from ever timing out.
+const TRANSFER_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Calls {
     /// The first request id is random, so that a restarted node does not reuse ids.
     last_request_id: u64,
     pub(super) pending: BTreeMap<RequestId, PendingCall>,
-    /// The number of unacknowledged bytes that the upper layer has sent to each node.
-    pub(super) backlog: BTreeMap<Id, usize>,
-    /// The extra time that long or congested links need.
+    /// The extra time that long links need.
     pub(super) link_margin: Duration,
     /// Set by the upper layer, and included in every [`NodeInfo`] response.
     pub(super) has_space: bool,
@@ -35,7 +34,9 @@ pub(super) struct Calls {
 pub(super) struct PendingCall {
     pub(super) peer: Peer,
     pub(super) purpose: Purpose,
-    sent_at: Duration,
+    /// The node that relays the request, if any.
+    pub(super) relay: Option<Peer>,
+    pub(super) sent_at: Duration,
 }
 
 /// Why a request was sent, and thus how its response is handled.
@@ -57,17 +58,17 @@ pub(super) enum Purpose {
     NewSuccessor,
     /// Retries a suspected node, which may be in another part of a partitioned ring.
     Probe,
+    /// Tests a detour, or the direct link that a detour replaces.
+    Detour,
     /// Belongs to the upper layer, which accepts the responses that pass this test.
     Application(fn(&PeerResponse) -> bool),
 }
 
 impl Calls {
     pub(super) fn new(last_request_id: u64) -> Self {
-        let pending = BTreeMap::new();
         Self {
             last_request_id,
-            pending,
-            backlog: BTreeMap::new(),
+            pending: BTreeMap::new(),
             link_margin: Duration::ZERO,
             has_space: true,
             ignored: 0,
@@ -80,7 +81,8 @@ impl Calls {
     }
 
     pub(super) fn has_pending(&self, id: Id) -> bool {
-        self.pending.values().any(|call| call.peer.id == id)
+        let mut calls = self.pending.values().filter(|call| call.peer.id == id);
+        calls.any(|call| !matches!(call.purpose, Purpose::Detour))
     }
 
     /// Returns the ids of the pending calls to peers that match `test`.
@@ -88,12 +90,22 @@ impl Calls {
         let calls = self.pending.iter().filter(|(_, call)| test(&call.peer));
         calls.map(|(request_id, _)| *request_id).collect()
     }
+
+    /// Returns the ids of the pending calls that use the link to this node.
+    fn pending_on_link(&self, id: Id) -> Vec<RequestId> {
+        let uses_link = |call: &PendingCall| call.relay.as_ref().unwrap_or(&call.peer).id == id;
+        let calls = self.pending.iter().filter(|(_, call)| uses_link(call));
+        calls.map(|(request_id, _)| *request_id).collect()
+    }
 }
 
 impl Ring {
     pub(super) fn send(&self, to: &Peer, body: Body, out: &mut Outbox<Self>) {
         let ring = self.bootstrap.ring.filter(|_| !self.is_newcomer());
-        out.send(to.node(), Message { from: self.me().clone(), to: to.clone(), ring, body });
+        let relay = self.choose_relay(to, &body); // detours.rs
+        let relays = Vec::from_iter(relay.cloned());
+        let message = Message { from: self.me().clone(), to: to.clone(), relays, ring, body };
+        out.send(relay.unwrap_or(to).node(), message);
     }
 
     /// Sends a request. `on_response` or `on_no_response` handles the result.
@@ -142,21 +154,23 @@ impl Ring {
         out: &mut Outbox<Self>,
     ) -> RequestId {
         let request_id = self.calls.request_id();
-        let call = PendingCall { peer: peer.clone(), purpose, sent_at: self.now };
+        let relay = self.detours.relay_to(peer.id).cloned(); // detours.rs
+        let call = PendingCall { peer: peer.clone(), purpose, relay, sent_at: self.now };
         self.calls.pending.insert(request_id, call);
         out.arm(RingTimer::Rpc(request_id), self.timeout_for(peer.id));
         request_id
     }
 
-    /// Several nodes copy keys to a joining node at once, so on a slow link a message can wait a
-    /// long time before its first byte arrives. Suspecting the node would only restart the copy.
     fn timeout_for(&self, peer: Id) -> Duration {
-        let bytes = self.calls.backlog.get(&peer).copied().unwrap_or_default();
-        self.rpc_timeout() * (1 + (bytes / BYTES_PER_TIMEOUT) as u32) + self.calls.link_margin
+        let patience = self.patience_with(peer); // stepping_aside.rs
+        self.rpc_timeout() + self.calls.link_margin + patience
     }
 
     pub(super) fn on_message(&mut self, message: Message, out: &mut Outbox<Self>) {
-        let Message { from, to, ring, body } = message;
+        if message.relays.last() == Some(self.me()) && message.to != *self.me() {
+            return self.relay(message, out); // detours.rs
+        }
+        let Message { from, to, relays, ring, body } = message;
         if to != *self.me() || from.id == self.me().id || matches!(self.phase, Phase::Left) {
             return self.calls.ignored += 1;
         }
@@ -166,7 +180,7 @@ impl Ring {
             }
             self.on_ring_seen(&from, ring, out);
         }
-        self.before_message(&from, &body, out); // additions.rs
+        self.before_message(&from, &relays, &body, out); // additions.rs
         match body {
             Body::Request { request_id, request } => {
                 self.on_request(from, request_id, request, out)
@@ -239,7 +253,7 @@ impl Ring {
             self.on_late_response(request_id);
             return self.calls.ignored += 1;
         };
-        self.calls.pending.remove(&request_id);
+        let relay = self.calls.pending.remove(&request_id).and_then(|call| call.relay);
         out.disarm(RingTimer::Rpc(request_id));
         if let PeerResponse::Info(info) = &mut response {
             self.forget_old_address(&from, out); // restart.rs
@@ -257,6 +271,7 @@ impl Ring {
             (Purpose::Lookup(lookup), PeerResponse::Executed(outcome)) => {
                 self.on_executed(lookup, latency, outcome, out);
             }
+            (Purpose::Detour, _) => self.use_route(&from, relay), // detours.rs
             (purpose, PeerResponse::Info(info)) => self.on_node_info(&from, purpose, info, out),
             (_, _) => self.calls.ignored += 1,
         }
@@ -297,31 +312,24 @@ impl Ring {
             Purpose::Probe => self.on_probe_response(from, &info, out), // merging.rs
             Purpose::Join => self.on_successor_info(from, info, out),   // zave.rs
             Purpose::Contact => self.on_contact_info(from, &info),
-            Purpose::Ping | Purpose::Lookup(_) | Purpose::Application(_) => (),
+            Purpose::Ping | Purpose::Detour | Purpose::Lookup(_) | Purpose::Application(_) => (),
         }
     }
 
     pub(super) fn on_timeout(&mut self, request_id: RequestId, out: &mut Outbox<Self>) {
-        // The links may have become congested since the timer was armed.
-        if let Some(call) = self.calls.pending.get(&request_id)
-            && self.now < call.sent_at + self.calls.link_margin
-        {
-            let rest = call.sent_at + self.calls.link_margin - self.now;
-            return out.arm(RingTimer::Rpc(request_id), rest);
-        }
         let Some(call) = self.on_no_response(request_id, out) else { return };
-        self.count_timeout(&call.peer, call.sent_at, out); // failure_detector.rs
+        self.after_timeout(&call, out); // additions.rs
     }
 
-    /// The link to a node broke, so all pending calls to it have failed.
+    /// The link to a node broke, so all pending calls on it have failed.
     pub(super) fn on_unreachable(&mut self, id: Id, out: &mut Outbox<Self>) {
         let mut known = self.known_peer(id);
-        for request_id in self.calls.pending_to(|peer| peer.id == id) {
-            let call = self.on_no_response(request_id, out);
+        for request_id in self.calls.pending_on_link(id) {
+            let call = self.on_no_response(request_id, out).filter(|call| call.relay.is_none());
             known = known.or(call.map(|call| call.peer));
         }
-        if let Some(peer) = known {
-            self.count_timeout(&peer, self.now, out); // failure_detector.rs
+        if let Some(peer) = known.filter(|_| self.detours.relay_to(id).is_none()) {
+            self.after_broken_link(&peer, out); // additions.rs
         }
     }
 
@@ -329,7 +337,9 @@ impl Ring {
     /// would make the peer a suspect, and no large item would ever arrive in time.
     pub(super) fn on_transferring(&mut self, id: Id, out: &mut Outbox<Self>) {
         for request_id in self.calls.pending_to(|peer| peer.id == id) {
-            out.arm(RingTimer::Rpc(request_id), self.timeout_for(id));
+            if self.now < self.calls.pending[&request_id].sent_at + TRANSFER_LIMIT {
+                out.arm(RingTimer::Rpc(request_id), self.timeout_for(id));
+            }
         }
     }
 
@@ -360,7 +370,8 @@ impl Ring {
             | Purpose::Leave
             | Purpose::Contact
             | Purpose::NewSuccessor
-            | Purpose::Probe => (),
+            | Purpose::Probe
+            | Purpose::Detour => (),
         }
         Some(call)
     }

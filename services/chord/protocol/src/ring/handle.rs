@@ -10,7 +10,7 @@ use std::fmt::{self, Debug};
 use std::ops::Deref;
 use std::time::Duration;
 
-use protocol::{Input, Outbox, Protocol as _, RequestId};
+use protocol::{Input, LinkReport, Outbox, Protocol as _, RequestId};
 use rand::rngs::StdRng;
 
 use super::{Caller, Goal, Lookup, Phase, Purpose, Ring, Upcall};
@@ -176,22 +176,14 @@ impl RingHandle {
         self.ring.send(to, Body::Response { request_id, response }, &mut self.effects);
     }
 
-    pub(crate) fn set_link_margin(&mut self, margin: Duration) {
-        self.ring.calls.link_margin = margin;
+    pub(crate) fn set_links(&mut self, report: &LinkReport) {
+        self.ring.calls.link_margin = report.margin;
+        self.ring.aside.set_links(report);
     }
 
     /// How long a healthy node may take to respond.
     pub(crate) fn response_timeout(&self) -> Duration {
         self.ring.config.rpc_timeout + self.ring.calls.link_margin
-    }
-
-    /// Records how many bytes are in flight to a peer, because they can delay its responses.
-    pub(crate) fn set_backlog(&mut self, peer: Id, bytes: usize) {
-        if bytes == 0 {
-            self.ring.calls.backlog.remove(&peer);
-        } else {
-            self.ring.calls.backlog.insert(peer, bytes);
-        }
     }
 
     /// The other nodes receive this as [`Upcall::HasSpace`].

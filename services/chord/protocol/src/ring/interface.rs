@@ -39,6 +39,8 @@ pub enum Upcall {
     Created,
     /// The node has become a member.
     Joined(Neighbors),
+    /// The node must store its membership again.
+    MembershipChanged,
     /// The node has left.
     Left,
     /// An event for logs and the console.
@@ -79,7 +81,7 @@ pub enum Caller {
 pub struct RingView {
     /// The node.
     pub node: Peer,
-    /// `joining`, `member`, `leaving` or `left`.
+    /// `joining`, `member`, `aside`, `leaving` or `left`.
     pub phase: &'static str,
     /// The node before it, if known.
     pub predecessor: Option<Peer>,

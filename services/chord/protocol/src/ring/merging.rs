@@ -27,7 +27,7 @@ impl Ring {
     pub(super) fn look_for_other_rings(&mut self, out: &mut Outbox<Self>) {
         self.probe_suspected(out);
         let is_due = self.merging.rounds.is_multiple_of(ROUNDS_BETWEEN_CHECKS);
-        if !self.config.additions.merging || !is_due || !self.is_member() {
+        if !self.config.additions.merging || !is_due || !self.has_joined() {
             return;
         }
         let others = self.fingers.all().chain(&self.successors).chain(&self.bootstrap.contacts);
@@ -44,7 +44,7 @@ impl Ring {
         info: &NodeInfo,
         out: &mut Outbox<Self>,
     ) {
-        if self.config.additions.merging && info.member && self.is_member() {
+        if self.config.additions.merging && info.member && self.has_joined() {
             self.strong_stabilize(from, out);
         }
     }

@@ -35,12 +35,14 @@ impl Ring {
             me: self.me().clone(),
             predecessor: self.predecessor.clone(),
             successors: self.successors.clone(),
+            short_runs: self.aside.short_runs_after_crash(),
         })
     }
 
     /// Called before the first step.
     pub(crate) fn restore(&mut self, membership: Membership, voters: Vec<Peer>) {
         assert_eq!(membership.bits, self.config.bits, "the records are from another id space");
+        self.aside.restore(&membership, &voters);
         self.bootstrap.identity = membership.identity;
         self.bootstrap.ring = Some(membership.ring);
         self.bootstrap.restart = Some(Restart { membership, voters });
@@ -72,6 +74,7 @@ impl Ring {
         let predecessor = last.predecessor.filter(is_current);
         self.phase = Phase::Member;
         out.notify(Upcall::Event(Event::Resumed));
+        self.check_own_health(out); // stepping_aside.rs
         if let Some((successor, rest)) = last.successors.split_first() {
             self.set_successor(successor, out);
             self.copy_successor_list(rest);

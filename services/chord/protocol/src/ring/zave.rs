@@ -55,6 +55,7 @@ impl Ring {
         }
         self.finish_join(from, out);
         self.copy_successor_list(&info.successors);
+        self.check_own_health(out); // stepping_aside.rs
         self.report_join(Some(before.as_ref().unwrap_or(from)), out);
         self.announce(before.as_ref(), out);
     }

@@ -85,7 +85,7 @@ impl Node {
     }
 
     fn receive(&mut self, from: u64, body: Body) {
-        let message = Message { from: peer(from), to: peer(16), ring: None, body };
+        let message = Message { from: peer(from), to: peer(16), relays: vec![], ring: None, body };
         self.handle(Input::Message(NodeId(from), message));
     }
 
@@ -148,7 +148,15 @@ impl Node {
 fn info(predecessor: u64, successors: &[u64]) -> NodeInfo {
     let predecessor = Some(peer(predecessor));
     let successors = successors.iter().copied().map(peer).collect();
-    NodeInfo { member: true, leaving: false, predecessor, successors, has_space: true }
+    NodeInfo {
+        member: true,
+        leaving: false,
+        predecessor,
+        successors,
+        has_space: true,
+        is_aside: false,
+        is_lossy: false,
+    }
 }
 
 fn leave(predecessor: u64, successors: &[u64]) -> PeerRequest {
@@ -313,7 +321,7 @@ fn lone_member_looks_for_another_ring_through_its_last_known_contact() {
 /// A ping from node 40, which is a member of this ring.
 fn ping_from_ring(ring: u64) -> Message {
     let body = Body::Request { request_id: RequestId(1), request: PeerRequest::GetInfo };
-    Message { from: peer(40), to: peer(16), ring: Some(ring), body }
+    Message { from: peer(40), to: peer(16), relays: vec![], ring: Some(ring), body }
 }
 
 #[test]

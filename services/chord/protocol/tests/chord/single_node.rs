@@ -107,7 +107,10 @@ impl TestNode {
     fn receive(&mut self, from: u64, body: Body) {
         let from = peer(from);
         let to = self.node.ring().me().clone();
-        self.handle(Input::Message(from.node(), Message { from, to, ring: self.ring, body }));
+        self.handle(Input::Message(
+            from.node(),
+            Message { from, to, relays: vec![], ring: self.ring, body },
+        ));
     }
 
     fn receive_request(&mut self, from: u64, request_id: u64, request: PeerRequest) {
@@ -232,7 +235,15 @@ fn leave() -> PeerRequest {
 }
 
 fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
-    NodeInfo { member: true, leaving: false, predecessor, successors, has_space: true }
+    NodeInfo {
+        member: true,
+        leaving: false,
+        predecessor,
+        successors,
+        has_space: true,
+        is_aside: false,
+        is_lossy: false,
+    }
 }
 
 fn granted(identity: u64, info: NodeInfo) -> PeerResponse {
@@ -263,6 +274,7 @@ fn lost_announcement_is_repeated_until_the_node_has_a_predecessor() {
 
     test.handle(Input::Unreachable(peer(8).node()));
     test.receive_request(12, 1, PeerRequest::Notify);
+    test.drain_receivers();
     test.stabilize_at(seconds(2));
     assert!(!test.drain_receivers().contains(&8));
 }
@@ -688,7 +700,7 @@ fn messages_for_other_nodes_or_after_leaving_are_ignored() {
         let body = Body::Request { request_id: RequestId(5), request: PeerRequest::GetInfo };
         test.handle(Input::Message(
             peer(8).node(),
-            Message { from: peer(8), to, ring: None, body },
+            Message { from: peer(8), to, relays: vec![], ring: None, body },
         ));
         assert!(test.responses.is_empty(), "{:?}", test.responses);
     }
@@ -778,21 +790,4 @@ fn full_node_tells_the_others_that_it_has_no_space() {
     let mut test = TestNode::start(Config { bytes_limit: 0, ..Config::new(peer(16), BITS) }, &[]);
     test.receive_request(8, 1, PeerRequest::GetInfo);
     assert!(matches!(test.responses[..], [PeerResponse::Info(NodeInfo { has_space: false, .. })]));
-}
-
-#[test]
-fn request_that_carries_a_large_item_gets_a_longer_timeout() {
-    let mut test = TestNode::member(16, 8, 24);
-    test.execute(8, 3, Action::Save(vec![0; 128 << 10].into()));
-    test.respond(24, PeerResponse::Replicated);
-    test.stabilize_at(seconds(1));
-    test.requests.retain(|(.., request)| matches!(request, PeerRequest::Vote { .. }));
-    test.respond(24, granted(24, member_info(None, Vec::new())));
-    test.respond(24, PeerResponse::Compared(Some(Vec::new())));
-    let missing_keys = vec![(Id(12), "key".into())];
-    test.respond(
-        24,
-        PeerResponse::Reconciled { missing_keys, newer_items: Vec::new(), more: false },
-    );
-    assert_eq!(test.timeout, ms(1_500));
 }

@@ -1,4 +1,4 @@
-//! A node that joins over slow links gets each key once, and no node suspects another.
+//! Tests rings in which all links are slow or lossy, so that no single node is to blame.
 
 use chord_protocol::{
     Action, Chord, Config, Event, Id, Message, Mode, Notification, Request, StoredNode,
@@ -58,15 +58,30 @@ fn hand_over_sends_each_key_once() {
     }
 }
 
-#[test]
-fn margin_prevents_suspicions_while_the_links_stall() {
-    let mut ring = full_ring(0, &[2, 10, 18], 1);
-    ring.set_link_margin(ms(4_000));
-    let latency = ms(1_500)..=ms(1_500);
-    ring.set_fault_profile(FaultProfile { latency, ..FaultProfile::reliable() });
-    ring.run_until(ms(30_000), |_, step| {
-        for notification in step.notifications {
-            assert!(!matches!(notification, Notification::Event(Event::Suspected(_))));
+/// Returns the events of six nodes in the minute after their links have all changed.
+fn events_on(links: FaultProfile) -> Vec<Event> {
+    let mut ring = full_ring(0, &[2, 7, 12, 18, 23, 28], 1);
+    ring.set_fault_profile(links);
+    let mut events = Vec::new();
+    ring.run_until(ms(82_000), |_, step| {
+        for notification in &step.notifications {
+            if let Notification::Event(event) = notification {
+                events.push(event.clone());
+            }
         }
     });
+    events
+}
+
+#[test]
+fn ring_with_long_links_everywhere_stays_calm() {
+    let latency = ms(100)..=ms(120);
+    assert_eq!(events_on(FaultProfile { latency, ..FaultProfile::reliable() }), []);
+}
+
+#[test]
+fn no_node_steps_aside_if_all_links_are_lossy() {
+    let events = events_on(FaultProfile { loss: 0.2, ..FaultProfile::reliable() });
+    assert!(events.iter().any(|event| matches!(event, Event::Suspected(_))));
+    assert!(!events.iter().any(|event| matches!(event, Event::SteppedAside(_))));
 }

@@ -54,7 +54,7 @@ fn count_rejections(group: &mut Group, seconds: u64) -> Result<usize, Stop> {
 
 #[test]
 fn each_bug_violates_an_invariant_that_the_correct_algorithm_keeps() -> Result<(), Stop> {
-    let split = "partition n1; request n1 set x 1; request n2 set y 1; run 200ms; heal; run 5s";
+    let split = "partition n1; request n1 set x 1; request n2 set y 1; run 300ms; heal; run 5s";
     let overwrite = "request n1 set x 1; run 200ms; request n2 set x 2; run 200ms";
     for (bug, commands, invariant) in [
         ("no-anti-entropy", split, "Stores Are Compared"),

@@ -51,7 +51,7 @@ pub(crate) static TEXTBOOK: Textbook = Textbook {
             ("gossip/symmetric-peers", "After 10 s without a change, and until a node restarts"),
         ],
         // The views show no fault, because no node detects one.
-        nemesis: NemesisConfig { is_recovered: |_| Ok(true), ..DEFAULT.nemesis },
+        nemesis: NemesisConfig { is_recovered: |_| Ok(true), is_timed: None, ..DEFAULT.nemesis },
         ..DEFAULT
     },
     repairs: &[

@@ -164,6 +164,9 @@ settings! {
         /// Run the paper's algorithm without the additions that make it robust, if the system has
         /// such a version. All nodes of a system must use the same value.
         textbook: bool = "off",
+        /// The time that nodes add to their timeouts for each other, in milliseconds. Set it on all
+        /// nodes if their links carry less than 10 Mbit/s, or to keep a distant node in service.
+        link_margin: Duration = "0",
         /// Refuse to write through directories and links that other users control.
         check_paths: bool = "on",
         /// Suggest Docker Compose or Kubernetes commands in messages. The images turn this on.

@@ -37,7 +37,6 @@ pub use self::client_span::record_failed_connect;
 use self::error::connect_error;
 pub use self::error::{TransportError, connect_remedy, describe, reason, transport_error};
 pub use self::progress::Progress;
-pub(crate) use self::progress::TIME_PER_BYTE;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;

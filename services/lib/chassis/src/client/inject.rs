@@ -55,6 +55,14 @@ pub enum Injection {
         /// At least 1.
         kilobits_per_second: u32,
     },
+    /// Delays everything between the process and its peers, in order, as a long link does.
+    Slow {
+        /// The final delay in each direction, 1 to 60,000 milliseconds.
+        delay_ms: u32,
+        /// How many milliseconds the delay takes to grow linearly from zero.
+        #[serde(default)]
+        ramp_ms: u32,
+    },
     /// Makes every sync of the disk wait until this time has passed.
     Stall {
         /// 1 to 600,000 milliseconds.
@@ -118,6 +126,10 @@ impl Injection {
                 let kilobits_per_second = *kilobits_per_second;
                 let message = pb::LimitBandwidthRequest { kilobits_per_second };
                 client.limit_bandwidth(request(message, TIMEOUT)).await.map(drop)
+            }
+            Self::Slow { delay_ms, ramp_ms } => {
+                let message = pb::SlowLinksRequest { delay_ms: *delay_ms, ramp_ms: *ramp_ms };
+                client.slow_links(request(message, TIMEOUT)).await.map(drop)
             }
             Self::Stall { for_ms } => {
                 let message = pb::StallDiskRequest { period_ms: *for_ms };

@@ -18,7 +18,7 @@ use tonic::metadata::BinaryMetadataValue;
 use crate::base::{advice, disk};
 use crate::client::health::{TRANSFER_WAIT_KEY, WAITING_KEY};
 use crate::driver::faults::InjectedFaults;
-use crate::driver::link_margin::LinkMargin;
+use crate::driver::inbox::SharedMonitor;
 use crate::telemetry::events::Events;
 use crate::telemetry::{names, observe};
 
@@ -36,7 +36,7 @@ pub(crate) type Explain =
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Waiting {
     text: watch::Sender<String>,
-    link_margin: Arc<OnceLock<LinkMargin>>,
+    monitor: Arc<OnceLock<SharedMonitor>>,
 }
 
 impl Waiting {
@@ -53,10 +53,19 @@ impl Waiting {
         });
     }
 
-    /// Lets health checks tell clients when their requests are waiting for a slow link. In return,
-    /// [`Self::track`] tells the margin when the disk is stalled.
-    pub(crate) fn report_transfers(&self, margin: LinkMargin) {
-        let _ = self.link_margin.set(margin);
+    /// Lets health checks tell clients when their requests are waiting for a slow link.
+    pub(crate) fn report_transfers(&self, monitor: SharedMonitor) {
+        let _ = self.monitor.set(monitor);
+    }
+
+    /// While bulk data is crossing a slow link, returns how much longer a request should wait.
+    /// Giving up on the request meanwhile would only put a second copy on that link.
+    ///
+    /// A node with a stalled disk gets no extra time. It falls behind and keeps receiving bulk
+    /// data, so it would otherwise hold on to its clients for as long as the stall lasts.
+    pub(crate) fn transfer_wait(&self) -> Option<Duration> {
+        let monitor = self.monitor.get().filter(|_| !self.text().starts_with(STALLED_DISK))?;
+        monitor.lock().transfer_wait(monitor.now())
     }
 
     /// The headers to add to the response to a request with this path.
@@ -68,7 +77,7 @@ impl Waiting {
     }
 
     fn transfer_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        let wait_ms = self.link_margin.get()?.transfer_wait()?.as_millis() as u64;
+        let wait_ms = self.transfer_wait()?.as_millis() as u64;
         Some((HeaderName::from_static(TRANSFER_WAIT_KEY), wait_ms.into()))
     }
 
@@ -95,9 +104,6 @@ impl Waiting {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
             let is_disk_stalled = before.is_some() && before == disk_progress;
-            if let Some(margin) = self.link_margin.get() {
-                margin.set_disk_stalled(is_disk_stalled);
-            }
             let text = match &explain {
                 _ if is_disk_stalled => Ok(Some(STALLED_DISK.into())),
                 Some(explain) => timeout(INTERVAL, explain()).await,

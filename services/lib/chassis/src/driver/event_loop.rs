@@ -129,7 +129,7 @@ struct Driver<P: Protocol, H> {
 impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     async fn run(
         mut self,
-        InboxReceiver { items: mut inbox, link_margin, .. }: InboxReceiver<P>,
+        InboxReceiver { items: mut inbox, monitor, .. }: InboxReceiver<P>,
     ) -> anyhow::Result<Infallible> {
         let mut batch = Vec::with_capacity(BATCH_LIMIT);
         self.step(Input::Start, Vec::new());
@@ -158,8 +158,8 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 () = &mut wakeup, if next.is_some() && has_room => (),
             }
             self.faults.wait_until_resumed().await;
-            if P::USES_LINK_MARGIN {
-                self.protocol.set_link_margin(link_margin.current());
+            if let Some(monitor) = monitor.get() {
+                monitor.lock().inform(&mut self.protocol);
             }
             if is_synced {
                 sync = None;

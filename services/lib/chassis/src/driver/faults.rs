@@ -55,6 +55,7 @@ struct State {
     drop_probability: f64,
     /// The bandwidth of each link to this process.
     kilobits_per_second: Option<u32>,
+    slow_link: Option<SlowLink>,
     random: Option<StdRng>,
     affected_messages: u64,
     /// The requests that have led to this state, for observers.
@@ -93,6 +94,14 @@ impl State {
             Flow::Outgoing => self.blocked_out.0.contains(&None),
         }
     }
+}
+
+/// A delay on every peer link, which grows linearly from zero and then stays.
+#[derive(Clone, Copy, Debug)]
+struct SlowLink {
+    since: Instant,
+    delay: Duration,
+    ramp: Duration,
 }
 
 /// The peers whose messages are blocked. `None` stands for all of them.
@@ -175,16 +184,28 @@ impl InjectedFaults {
         self.state().kilobits_per_second = Some(kilobits_per_second);
     }
 
-    pub(crate) fn has_bandwidth_limit(&self) -> bool {
-        self.state().kilobits_per_second.is_some()
+    /// Slows every peer link by `delay` in each direction, gradually over the time `ramp`.
+    pub(crate) fn set_slow_link(&self, delay: Duration, ramp: Duration) {
+        self.state().slow_link = Some(SlowLink { since: Instant::now(), delay, ramp });
     }
 
-    /// How long a message of this many bytes occupies its link, if the bandwidth is limited.
-    pub(crate) fn transfer_time(&self, bytes: usize) -> Option<Duration> {
+    pub(crate) fn slows_links(&self) -> bool {
+        let state = self.state();
+        state.slow_link.is_some() || state.kilobits_per_second.is_some()
+    }
+
+    /// Returns how long a frame of this many bytes occupies its link, and how long it then travels.
+    pub(crate) fn link_delay(&self, bytes: usize, is_message: bool) -> (Duration, Duration) {
         let mut state = self.state();
-        let kilobits_per_second = u64::from(state.kilobits_per_second?);
-        state.affected_messages += 1;
-        Some(Duration::from_micros(8_000 * bytes as u64 / kilobits_per_second))
+        let transfer = state.kilobits_per_second.map_or(Duration::ZERO, |rate| {
+            Duration::from_micros(8_000 * bytes as u64 / u64::from(rate))
+        });
+        let delay = state.slow_link.map_or(Duration::ZERO, |SlowLink { since, delay, ramp }| {
+            let elapsed = since.elapsed();
+            if elapsed < ramp { delay.mul_f64(elapsed.div_duration_f64(ramp)) } else { delay }
+        });
+        state.affected_messages += u64::from(is_message && !(transfer + delay).is_zero());
+        (transfer, delay)
     }
 
     /// Whether a partition blocks the messages to or from this peer.
@@ -241,8 +262,8 @@ impl InjectedFaults {
         state.draw_delivery(is_blocked)
     }
 
-    /// Returns what happens to a ping or its echo from a peer. A round trip needs both directions.
-    pub(crate) fn ping_delivery(&self, from: NodeId) -> Delivery {
+    /// Returns what happens to a signal from a peer. A round trip needs both directions.
+    pub(crate) fn signal_delivery(&self, from: NodeId) -> Delivery {
         let is_blocked = self.is_partitioned_from(from) || self.state().paused_until().is_some();
         self.state().draw_uncounted(is_blocked)
     }

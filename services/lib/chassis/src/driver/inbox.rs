@@ -1,11 +1,13 @@
 //! The bounded queue of inputs for a protocol.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
-use protocol::{Input, Protocol};
+use protocol::links::LinkMonitor;
+use protocol::{Input, NodeId, Protocol};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
-use crate::driver::link_margin::LinkMargin;
 use crate::driver::traces::{Cause, Destinations};
 use crate::telemetry::Requests;
 
@@ -20,11 +22,35 @@ pub(crate) enum Item<P: Protocol> {
 /// What the driver needs for its telemetry. The links set it, before the driver starts.
 pub(crate) type PeerTelemetry = Arc<OnceLock<(Requests, Arc<dyn Destinations>)>>;
 
+/// The monitor that the links feed, and whose reports the driver passes to the protocol.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedMonitor {
+    monitor: Arc<Mutex<LinkMonitor>>,
+    started: Instant,
+}
+
+impl SharedMonitor {
+    pub(crate) fn new(me: NodeId, extra_margin: Duration) -> Self {
+        let monitor = Arc::new(Mutex::new(LinkMonitor::new(me, extra_margin)));
+        Self { monitor, started: Instant::now() }
+    }
+
+    /// The time on the monitor's clock.
+    pub(crate) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, LinkMonitor> {
+        self.monitor.lock().expect("not poisoned")
+    }
+}
+
 /// Sends inputs to a protocol. Clones share one queue.
 pub struct Inbox<P: Protocol> {
     items: mpsc::Sender<Item<P>>,
     pub(crate) telemetry: PeerTelemetry,
-    pub(crate) link_margin: LinkMargin,
+    /// The links set it before the driver starts, except in textbook mode.
+    pub(crate) monitor: Arc<OnceLock<SharedMonitor>>,
 }
 
 impl<P: Protocol> Clone for Inbox<P> {
@@ -32,7 +58,7 @@ impl<P: Protocol> Clone for Inbox<P> {
         Self {
             items: self.items.clone(),
             telemetry: self.telemetry.clone(),
-            link_margin: self.link_margin.clone(),
+            monitor: self.monitor.clone(),
         }
     }
 }
@@ -41,11 +67,10 @@ impl<P: Protocol> Inbox<P> {
     /// Creates an inbox and its receiver, which [`drive()`](crate::drive()) reads.
     pub fn new() -> (Self, InboxReceiver<P>) {
         let (sender, receiver) = mpsc::channel(INBOX_LIMIT);
-        let link_margin = LinkMargin::default();
+        let monitor = Arc::new(OnceLock::new());
         let telemetry = PeerTelemetry::default();
-        let inbox =
-            Self { items: sender, telemetry: telemetry.clone(), link_margin: link_margin.clone() };
-        (inbox, InboxReceiver { items: receiver, telemetry, link_margin })
+        let inbox = Self { items: sender, telemetry: telemetry.clone(), monitor: monitor.clone() };
+        (inbox, InboxReceiver { items: receiver, telemetry, monitor })
     }
 
     /// Adds an input, and waits while the inbox is full. Returns false if the protocol has ended.
@@ -59,9 +84,9 @@ impl<P: Protocol> Inbox<P> {
         self.items.send(Item::Input(input, causes)).await.is_ok()
     }
 
-    /// Whether the driver has taken all inputs.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.items.capacity() == INBOX_LIMIT
+    /// Adds an input, unless the inbox is full.
+    pub(crate) fn offer(&self, input: Input<P>) {
+        let _ = self.items.try_send(Item::Input(input, Vec::new()));
     }
 
     /// Returns the view of the protocol, or `None` if it has ended.
@@ -76,5 +101,5 @@ impl<P: Protocol> Inbox<P> {
 pub struct InboxReceiver<P: Protocol> {
     pub(crate) items: mpsc::Receiver<Item<P>>,
     pub(crate) telemetry: PeerTelemetry,
-    pub(crate) link_margin: LinkMargin,
+    pub(crate) monitor: Arc<OnceLock<SharedMonitor>>,
 }

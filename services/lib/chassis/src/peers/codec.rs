@@ -2,7 +2,6 @@
 //! fields.
 
 use prost::bytes::Bytes;
-use proto::ensemble::peers::v1::LinkRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::warn;
@@ -13,29 +12,6 @@ use super::MESSAGE_LIMIT;
 const DEPTH_LIMIT: usize = 96;
 /// Most messages fit into a buffer of this size.
 const INITIAL_CAPACITY: usize = 256;
-/// The first byte of a message that carries fingerprints. MessagePack never uses this byte.
-pub(super) const FINGERPRINTS: u8 = 0xC1;
-
-/// What a link carries in either direction. A `LinkResponse` has the same fields.
-pub(super) type Frame = LinkRequest;
-
-/// Returns a frame without traces or timing.
-pub(super) fn plain_frame(message: Bytes) -> Frame {
-    Frame { message, traces: Vec::new(), timing: None }
-}
-
-pub(super) fn encode_fingerprints(fingerprints: &[u64]) -> Bytes {
-    [FINGERPRINTS]
-        .into_iter()
-        .chain(fingerprints.iter().flat_map(|hash| hash.to_be_bytes()))
-        .collect()
-}
-
-/// Returns `None` for a message of the protocol.
-pub(super) fn decode_fingerprints(message: &[u8]) -> Option<Vec<u64>> {
-    let (fingerprints, _) = message.strip_prefix(&[FINGERPRINTS])?.as_chunks();
-    Some(fingerprints.iter().copied().map(u64::from_be_bytes).collect())
-}
 
 /// Encodes a message for a peer. Returns `None` if it is too long.
 pub fn encode<M: Serialize>(message: &M) -> Option<Bytes> {

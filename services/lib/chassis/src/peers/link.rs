@@ -10,22 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use prost::bytes::Bytes;
+use proto::ensemble::peers::v1::frame::Content;
+use proto::ensemble::peers::v1::{Frame, Stop};
 use protocol::NodeId;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
 use super::Peer;
-use super::codec::{Frame, plain_frame};
-use super::delay::LinkDelay;
-use super::ping::Liveness;
+use super::liveness::Liveness;
 use crate::client::Backoff;
 use crate::peers::queue::{Outgoing, Queue};
 use crate::telemetry::traffic::Counter;
 
-/// The last message from a node that is stopping. No other message is empty.
-pub(super) const STOPPING: Bytes = Bytes::new();
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), MAX_RETRY_DELAY);
 const REJECTED_DELAY: Duration = Duration::from_secs(2);
@@ -100,7 +97,10 @@ pub(super) struct PeerLink {
     pub(super) is_replaced: Arc<AtomicBool>,
     /// How many streams have broken. The other node may not have noticed.
     pub(super) broken_streams: u64,
-    pub(super) delay: LinkDelay,
+    /// The queue of the signal stream, while there is one.
+    pub(super) signals: Option<mpsc::Sender<Frame>>,
+    /// The timestamp of the last received message that asked to be confirmed.
+    pub(super) confirmed_us: u64,
     pub(super) liveness: Liveness,
     queue: Queue,
     /// When the next attempt is due.
@@ -125,7 +125,8 @@ impl PeerLink {
             dial_error: None,
             is_replaced: Arc::default(),
             broken_streams: 0,
-            delay: LinkDelay::default(),
+            signals: None,
+            confirmed_us: 0,
             liveness: Liveness::default(),
             queue: Queue::new(sent),
             retry_at: None,
@@ -144,15 +145,10 @@ impl PeerLink {
     }
 
     /// Queues a message. Returns false if the queue is full.
-    pub(super) fn push(&mut self, frame: Frame) -> bool {
+    pub(super) fn push(&mut self, content: Content) -> bool {
         self.used.store(true, Ordering::Relaxed);
         self.last_push = Instant::now();
-        self.queue.push(frame)
-    }
-
-    /// Queues a ping, which does not keep an idle link open.
-    pub(super) fn push_ping(&self, ping: Bytes) {
-        self.queue.push(plain_frame(ping));
+        self.queue.push(content)
     }
 
     /// How long to wait before the next attempt.
@@ -206,7 +202,7 @@ impl PeerLink {
         self.state = State::Open(Instant::now());
         self.epoch = epoch;
         // A restarted peer has a new clock.
-        self.delay = LinkDelay::default();
+        self.confirmed_us = 0;
         self.retry_at = None;
         self.dial_error = None;
     }
@@ -261,12 +257,12 @@ impl PeerLink {
         true
     }
 
-    /// Sends [`STOPPING`] after the queued messages, and closes the stream.
+    /// Sends [`Stop`] after the queued messages, and closes the stream.
     pub(super) fn stop(&mut self) {
         // The spans must end before the last export.
-        self.liveness.unacknowledged.clear();
+        self.liveness.unconfirmed.clear();
         if self.is_open() {
-            self.push(plain_frame(STOPPING));
+            self.push(Content::Stop(Stop {}));
             self.close();
         }
     }
@@ -275,6 +271,7 @@ impl PeerLink {
     pub(super) fn close(&mut self) {
         if self.is_open() {
             self.state = State::Closed;
+            self.signals = None;
             self.queue.renew();
         }
     }

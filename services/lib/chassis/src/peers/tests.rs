@@ -83,9 +83,12 @@ fn new_links(
     inbox: Box<dyn AnyInbox>,
     hooks: Box<dyn Hooks>,
 ) -> Links {
-    let connector = Connector::new(None);
-    let faults = InjectedFaults::default();
-    Links::new(connector, Reporting::default(), faults, identity, is_textbook, inbox, hooks)
+    let network = Network {
+        connector: Connector::new(None),
+        faults: InjectedFaults::default(),
+        monitor: SharedMonitor::new(identity.me.id, Duration::ZERO),
+    };
+    Links::new(network, Reporting::default(), identity, is_textbook, inbox, hooks)
 }
 
 impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
@@ -360,6 +363,23 @@ async fn rejection_of(
     let channel = Connector::new(None).connect(address, Duration::from_secs(60)).await.unwrap();
     let link = PeerServiceClient::new(channel).link(request).await;
     link.map(drop).expect_err("it is rejected")
+}
+
+#[tokio::test]
+async fn pings_are_answered_while_messages_are_stuck() {
+    let (one, _other) = pair(&String::new(), &String::new()).await;
+    // Nobody reads the other node's inbox, so its data connection fills up and stays full.
+    while one.send(2, &"x".repeat(4_000)) {
+        tokio::task::yield_now().await;
+    }
+    let missed_pings = || one.peers.0.monitor.lock().missed_pings(NodeId(2));
+    one.peers.update_monitor(|monitor, now| monitor.ping(now, NodeId(2)));
+    let pong = async {
+        while 0 < missed_pings() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), pong).await.expect("the ping overtakes the messages");
 }
 
 #[tokio::test]

@@ -9,10 +9,9 @@ use protocol::{Input, NodeId, Protocol};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Hooks, Identity, Links, Reporting, codec};
+use super::{Hooks, Identity, Links, Network, Reporting, codec};
 use crate::context::Chassis;
-use crate::driver::inbox::Inbox;
-use crate::driver::link_margin::LinkMargin;
+use crate::driver::inbox::{Inbox, SharedMonitor};
 use crate::driver::traces::{Cause, HopSpans, SYSTEM};
 use crate::telemetry::Requests;
 
@@ -54,20 +53,23 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
             traffic: chassis.traffic.clone(),
             reachability: chassis.telemetry.reachability(),
             instance: chassis.telemetry.instance().to_owned(),
+            waiting: chassis.waiting.clone(),
         };
         let telemetry = inbox.telemetry.clone();
         let faults = chassis.faults.clone();
         let is_textbook = chassis.common.textbook;
-        let inbox = Box::new(inbox);
-        let hooks = Box::new(hooks);
-        let links = Links::new(connector, reporting, faults, identity, is_textbook, inbox, hooks);
+        let monitor = SharedMonitor::new(identity.me.id, chassis.common.link_margin);
+        if !is_textbook {
+            inbox.monitor.get_or_init(|| monitor.clone());
+            chassis.waiting.report_transfers(monitor.clone());
+        }
+        let network = Network { connector, faults, monitor };
+        let links =
+            Links::new(network, reporting, identity, is_textbook, Box::new(inbox), Box::new(hooks));
         let requests = Requests::new(&chassis.telemetry, SYSTEM);
         telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&links.0))));
         links.maintain_until(chassis.shutdown.clone());
         links.report_to_observers();
-        if let Some(margin) = &links.0.margin {
-            chassis.waiting.report_transfers(margin.clone());
-        }
         Self::from_links(links)
     }
 
@@ -100,12 +102,8 @@ pub(super) trait AnyInbox: Send + Sync {
 
     async fn put_unreachable(&self, peer: NodeId);
 
-    async fn put_transferring(&self, peer: NodeId);
-
-    fn is_empty(&self) -> bool;
-
-    /// `None` if the protocol has no use for a margin.
-    fn link_margin(&self) -> Option<LinkMargin>;
+    /// Drops the hint if the inbox is full, because it will be repeated.
+    fn offer_transferring(&self, peer: NodeId);
 }
 
 #[tonic::async_trait]
@@ -123,15 +121,7 @@ impl<P: Protocol<Message: DeserializeOwned>> AnyInbox for Inbox<P> {
         self.put(Input::Unreachable(peer)).await;
     }
 
-    async fn put_transferring(&self, peer: NodeId) {
-        self.put(Input::Transferring(peer)).await;
-    }
-
-    fn is_empty(&self) -> bool {
-        Self::is_empty(self)
-    }
-
-    fn link_margin(&self) -> Option<LinkMargin> {
-        P::USES_LINK_MARGIN.then(|| self.link_margin.clone())
+    fn offer_transferring(&self, peer: NodeId) {
+        self.offer(Input::Transferring(peer));
     }
 }

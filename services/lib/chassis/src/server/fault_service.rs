@@ -10,9 +10,9 @@ use proto::ensemble::faults::v1::partition_request::Direction;
 use proto::ensemble::faults::v1::{
     CrashRequest, CrashResponse, DelayRequest, DelayResponse, DescribeRequest, DescribeResponse,
     DropRequest, DropResponse, HealRequest, HealResponse, LimitBandwidthRequest,
-    LimitBandwidthResponse, PartitionRequest, PartitionResponse, StallDiskRequest,
-    StallDiskResponse, StopRequest, StopResponse, SuspendRequest, SuspendResponse, UnblockRequest,
-    UnblockResponse,
+    LimitBandwidthResponse, PartitionRequest, PartitionResponse, SlowLinksRequest,
+    SlowLinksResponse, StallDiskRequest, StallDiskResponse, StopRequest, StopResponse,
+    SuspendRequest, SuspendResponse, UnblockRequest, UnblockResponse,
 };
 use protocol::NodeId;
 use tonic::{Request, Response, Status};
@@ -31,6 +31,13 @@ pub(crate) struct FaultInjector {
     pub(crate) faults: InjectedFaults,
     /// The name of this process and the ids of its peers, if it runs a protocol.
     pub(crate) names: Option<(String, PeerNames)>,
+}
+
+impl FaultInjector {
+    fn require_peer_links(&self) -> Result<(), Status> {
+        let reason = "this process has no peer links that could be slowed; use a delay instead";
+        self.names.as_ref().map(drop).ok_or_else(|| Status::failed_precondition(reason))
+    }
 }
 
 fn period(period_ms: u32) -> Result<Duration, Status> {
@@ -119,15 +126,27 @@ impl FaultService for FaultInjector {
         if kilobits_per_second == 0 {
             return Err(invalid("kilobits_per_second", "must be at least 1"));
         }
-        if self.names.is_none() {
-            let reason = "this process has no peer links whose bandwidth could be limited; use a \
-                delay instead";
-            return Err(Status::failed_precondition(reason));
-        }
+        self.require_peer_links()?;
         warn!(kilobits_per_second, "fault: limited bandwidth");
         self.faults.set_bandwidth(kilobits_per_second);
         self.faults.record(Injection::Bandwidth { kilobits_per_second });
         Ok(Response::new(LimitBandwidthResponse {}))
+    }
+
+    async fn slow_links(
+        &self,
+        request: Request<SlowLinksRequest>,
+    ) -> Result<Response<SlowLinksResponse>, Status> {
+        let SlowLinksRequest { delay_ms, ramp_ms } = *request.get_ref();
+        if !(1..=60_000).contains(&delay_ms) {
+            return Err(invalid("delay_ms", "must be between 1 and 60,000"));
+        }
+        self.require_peer_links()?;
+        warn!(delay_ms, ramp_ms, "fault: slow links");
+        let time = |ms| Duration::from_millis(u64::from(ms));
+        self.faults.set_slow_link(time(delay_ms), time(ramp_ms));
+        self.faults.record(Injection::Slow { delay_ms, ramp_ms });
+        Ok(Response::new(SlowLinksResponse {}))
     }
 
     async fn stall_disk(

@@ -5,39 +5,32 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::{NodeId, Protocol, TRANSFER_HINT_INTERVAL};
+use protocol::links::PIECE_BYTES;
+use protocol::{NodeId, Protocol};
 
-use super::member::Arrival;
-use super::{Event, Simulator};
+use super::Simulator;
+
+/// The size of a message, in bytes, unless the protocol's test or model knows better.
+pub(crate) const USUAL_SIZE: usize = 100;
 
 pub(super) struct Bandwidth<P: Protocol> {
-    bits_per_second: u64,
     size: fn(&P::Message) -> usize,
     /// When each link `(from, to)` has sent all its messages.
     free_at: BTreeMap<(NodeId, NodeId), Duration>,
 }
 
-impl<P: Protocol> Simulator<P> {
-    /// Limits each direction of each link to this bandwidth. `size` returns the bytes of a message.
-    /// Both ends of a long message receive [`protocol::Input::Transferring`] until it has arrived.
-    ///
-    /// # Panics
-    ///
-    /// The bandwidth is zero.
-    pub fn set_bandwidth(&mut self, bits_per_second: u64, size: fn(&P::Message) -> usize) {
-        assert!(0 < bits_per_second, "the bandwidth must be positive; use a partition instead");
-        let free_at = self.bandwidth.take().map(|before| before.free_at).unwrap_or_default();
-        self.bandwidth = Some(Bandwidth { bits_per_second, size, free_at });
+impl<P: Protocol> Default for Bandwidth<P> {
+    fn default() -> Self {
+        Self { size: |_| USUAL_SIZE, free_at: BTreeMap::new() }
     }
+}
 
-    /// Calls [`Protocol::set_link_margin`] on all running nodes. Unlike a real host, the simulator
-    /// doesn't measure its links.
-    pub fn set_link_margin(&mut self, margin: Duration) {
-        for (_, member) in &mut self.members {
-            if let Some(incarnation) = &mut member.incarnation {
-                incarnation.protocol.set_link_margin(margin);
-            }
-        }
+impl<P: Protocol> Simulator<P> {
+    /// Limits each direction of each link to this bandwidth, until the fault profile is replaced.
+    /// `size` returns the bytes of a message.
+    pub fn set_bandwidth(&mut self, bits_per_second: u64, size: fn(&P::Message) -> usize) {
+        self.profile.bandwidth = bits_per_second;
+        self.bandwidth.size = size;
     }
 
     /// Queues a message on its link, and returns when its last byte is sent.
@@ -48,27 +41,21 @@ impl<P: Protocol> Simulator<P> {
         message: &P::Message,
         latency: Duration,
     ) -> Duration {
-        let Some(bandwidth) = &mut self.bandwidth else { return self.now };
-        let bytes = (bandwidth.size)(message) as u64;
-        let duration = Duration::from_nanos(8_000_000_000 * bytes / bandwidth.bits_per_second);
-        let free_at = bandwidth.free_at.entry((from, to)).or_default();
-        let start = self.now.max(*free_at);
-        let end = start + duration;
-        *free_at = end;
-        self.counts.bytes += bytes;
-        let mut at = start;
-        while TRANSFER_HINT_INTERVAL < duration && at < end {
-            self.schedule(at + latency, Event::Arrive(to, Arrival::Transferring(from)));
-            // The sender learns of the progress from the receiver.
-            self.schedule(at + 2 * latency, Event::Arrive(from, Arrival::Transferring(to)));
-            at += TRANSFER_HINT_INTERVAL;
+        let bits_per_second = self.profile.bandwidth;
+        if bits_per_second == 0 {
+            return self.now;
         }
+        let bytes = (self.bandwidth.size)(message);
+        self.counts.bytes += bytes as u64;
+        let start =
+            self.bandwidth.free_at.get(&(from, to)).map_or(self.now, |at| self.now.max(*at));
+        let mut end = start;
+        for piece in 1..=bytes.div_ceil(PIECE_BYTES) {
+            let sent = bytes.min(piece * PIECE_BYTES) as u64;
+            end = start + Duration::from_nanos(8_000_000_000 * sent / bits_per_second);
+            self.schedule_piece(end + latency, from, to);
+        }
+        self.bandwidth.free_at.insert((from, to), end);
         end
-    }
-
-    /// Whether a hint about `peer` can reach `node`.
-    pub(super) fn is_connected(&self, peer: NodeId, node: NodeId) -> bool {
-        let is_cut = self.is_partitioned(peer, node) || self.is_partitioned(node, peer);
-        self.is_up(peer) && !self.is_paused(peer) && !is_cut
     }
 }

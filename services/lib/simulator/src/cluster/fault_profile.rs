@@ -26,6 +26,11 @@ pub struct FaultProfile {
     /// crashes, when the link is partitioned, and when a message is dropped for one of these
     /// reasons. The hint arrives after the usual latency.
     pub hint: f64,
+    /// Probability, 0 to 1, that a node gets a wrong hint each time it measures its links, and that
+    /// it isn't told of a pause.
+    pub false_hint: f64,
+    /// The bits per second that each direction of a link carries, or 0 for no limit.
+    pub bandwidth: u64,
     /// Maximum drift of a node's clock, in parts per million. Each start of a node selects a random
     /// speed.
     pub drift_ppm: u32,
@@ -48,6 +53,8 @@ impl FaultProfile {
             loss: 0.0,
             duplication: 0.0,
             hint: 0.0,
+            false_hint: 0.0,
+            bandwidth: 0,
             drift_ppm: 0,
             sync: Duration::ZERO..=Duration::ZERO,
             stall_probability: 0.0,

@@ -9,6 +9,25 @@ use rand::Rng;
 use super::member::{Arrival, CrashPoint, Incarnation, Member};
 use super::{Change, Event, FaultProfile, NodeStatus, Simulator};
 
+/// An extra delay on all links of a node, which grows steadily and then stays.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slowdown {
+    delay: Duration,
+    since: Duration,
+    growth: Duration,
+}
+
+impl Slowdown {
+    fn delay_at(self, now: Duration) -> Duration {
+        let elapsed = now - self.since;
+        if self.growth <= elapsed {
+            return self.delay;
+        }
+        let micros = self.delay.as_micros() * elapsed.as_nanos() / self.growth.as_nanos();
+        Duration::from_micros(micros as u64)
+    }
+}
+
 /// Unknown nodes are ignored.
 impl<P: Protocol> Simulator<P> {
     /// Replaces the behavior of the network, the clocks and the disks.
@@ -16,12 +35,17 @@ impl<P: Protocol> Simulator<P> {
         self.profile = profile;
     }
 
-    /// Ends all losses, partitions, pauses and per-link latencies, and cancels scheduled crashes.
-    pub(crate) fn end_faults(&mut self) {
-        self.profile.loss = 0.0;
-        self.latencies.clear();
-        self.heal_all_links();
-        for node in self.members() {
+    /// Ends the pauses, slowdowns, losses and scheduled crashes of these nodes, and the partitions
+    /// and per-link latencies between them.
+    pub(crate) fn end_faults(&mut self, nodes: &BTreeSet<NodeId>) {
+        let is_inside = |(from, to): &(NodeId, NodeId)| nodes.contains(from) && nodes.contains(to);
+        self.latencies.retain(|link, _| !is_inside(link));
+        for (from, to) in self.partitions.clone().into_iter().filter(is_inside) {
+            self.heal_one_way(from, to);
+        }
+        for &node in nodes {
+            self.slowdowns.remove(&node);
+            self.losses.remove(&node);
             if let Some(incarnation) = self.running_mut(node) {
                 incarnation.scheduled_crash = None;
             }
@@ -74,17 +98,53 @@ impl<P: Protocol> Simulator<P> {
         self.latencies.insert((from, to), latency);
     }
 
-    /// The highest latency that [`Self::set_latency`] has given to a link.
+    /// Adds a delay to each direction of all links of a node. It grows from zero during `growth`.
+    pub fn slow_down(&mut self, node: NodeId, delay: Duration, growth: Duration) {
+        self.slowdowns.insert(node, Slowdown { delay, since: self.now, growth });
+    }
+
+    /// Makes all links of a node lose messages with this probability, 0 to 1.
+    pub fn set_loss(&mut self, node: NodeId, probability: f64) {
+        self.losses.insert(node, probability);
+    }
+
+    /// The highest delay that [`Self::set_latency`] or [`Self::slow_down`] has given to a link.
     pub fn slowest_link(&self) -> Option<Duration> {
-        self.latencies.values().copied().max()
+        let slowdowns = self.slowdowns.values().map(|slowdown| slowdown.delay);
+        self.latencies.values().copied().chain(slowdowns).max()
+    }
+
+    /// Whether a node is running and slow, and no messages are lost anywhere.
+    pub(crate) fn is_only_slow(&self, node: NodeId) -> bool {
+        let is_running = self.is_up(node) && !self.is_paused(node);
+        is_running && !self.loses_messages() && self.slowdowns.contains_key(&node)
+    }
+
+    /// Whether some link is partitioned, or belongs to a node that loses messages.
+    pub(crate) fn loses_messages(&self) -> bool {
+        !self.partitions.is_empty() || !self.losses.is_empty()
+    }
+
+    /// The time that slow nodes at its ends currently add to a link.
+    pub(super) fn extra_delay(&self, from: NodeId, to: NodeId) -> Duration {
+        let ends = self.slowdowns.iter().filter(|(node, _)| (**node == from) != (**node == to));
+        ends.map(|(_, slowdown)| slowdown.delay_at(self.now)).sum()
+    }
+
+    /// The probability that a link loses a message.
+    pub(super) fn loss(&self, from: NodeId, to: NodeId) -> f64 {
+        let ends = self.losses.iter().filter(|(node, _)| (**node == from) != (**node == to));
+        ends.map(|(_, loss)| *loss).fold(self.profile.loss, f64::max)
     }
 
     /// Pauses a node like SIGSTOP.
     pub fn pause(&mut self, node: NodeId) {
+        let now = self.now;
         if let Some(incarnation) = self.running_mut(node)
             && incarnation.waiting.is_none()
         {
             incarnation.waiting = Some(Vec::new());
+            incarnation.paused_at = now;
             self.counts.pauses += 1;
             self.record(|| Change::Status(node, NodeStatus::Paused));
             self.trace_fault(node, "paused");
@@ -101,6 +161,7 @@ impl<P: Protocol> Simulator<P> {
         };
         self.record(|| Change::Status(node, NodeStatus::Up));
         self.trace_fault(node, format_args!("resumed with {} queued", waiting.len()));
+        self.resume_monitor(node);
         // A process that wakes up may check its timers or its inbox first.
         if self.random.random() {
             waiting.sort_by_key(|arrival| !matches!(arrival, Arrival::Timer(..)));
@@ -214,6 +275,7 @@ impl<P: Protocol> Simulator<P> {
             }
         }
         self.release_held(node);
+        self.monitors.stop(node);
         let peers: Vec<_> = self.nodes().map(|(peer, _)| peer).collect();
         for peer in peers {
             self.hint(peer, node);

@@ -1,5 +1,7 @@
 //! The state of a simulated node.
 
+use std::time::Duration;
+
 use super::clock::Clock;
 use super::disk::Disk;
 use super::envelope::Envelope;
@@ -26,11 +28,16 @@ impl<P: Protocol> Member<P> {
 pub(super) struct Incarnation<P: Protocol> {
     pub(super) protocol: P,
     pub(super) clock: Clock,
-    /// Armed timers, each with the serial number that it got when it was last armed.
-    pub(super) timers: LiteMap<P::Timer, u64>,
+    /// Armed timers, each with the serial number that it got when it was last armed, and the
+    /// simulation time at which it fires.
+    pub(super) timers: LiteMap<P::Timer, (u64, Duration)>,
     pub(super) disk: Disk<P>,
     /// Arrivals since the node was paused. `None` if it is not paused.
     pub(super) waiting: Option<Vec<Arrival<P>>>,
+    /// The simulation time of the last pause's start.
+    pub(super) paused_at: Duration,
+    /// The simulation time of the last step, or of the end of the last reported pause.
+    pub(super) last_step: Duration,
     pub(super) scheduled_crash: Option<CrashPoint>,
 }
 
@@ -42,13 +49,15 @@ impl<P: Protocol> Incarnation<P> {
             timers: LiteMap::new(),
             disk: Disk::idle(),
             waiting: None,
+            paused_at: Duration::ZERO,
+            last_step: Duration::ZERO,
             scheduled_crash: None,
         }
     }
 
     /// Whether a timer is still armed with this serial number.
     pub(super) fn is_armed(&self, timer: P::Timer, serial: u64) -> bool {
-        self.timers.get(&timer) == Some(&serial)
+        self.timers.get(&timer).is_some_and(|(armed, _)| *armed == serial)
     }
 }
 
@@ -62,7 +71,7 @@ pub(super) enum Arrival<P: Protocol> {
     Request(P::Request),
     /// A hint that a peer is unreachable.
     Unreachable(NodeId),
-    /// A hint that a long message to or from a peer is making progress.
+    /// A hint that bulk data to or from a peer is making progress.
     Transferring(NodeId),
     /// The end of the sync with this serial number.
     Synced(u64),

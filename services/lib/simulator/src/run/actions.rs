@@ -20,14 +20,7 @@ impl<M: Model> Run<M> {
     /// Executes an action, and returns its sentence. An invalid action changes nothing.
     pub(super) fn act(&mut self, action: &Action) -> Result<String> {
         Ok(match action {
-            Action::Request(name, words) => {
-                let request = self.send_request(self.node(name)?, words)?;
-                if M::HAS_OUTSIDE_CLIENTS {
-                    format!("A client sends {name} a request: {request}")
-                } else {
-                    format!("{name} is asked to {request}")
-                }
-            }
+            Action::Request(name, words) => self.describe_and_send(name, words)?,
             Action::Node(action, names) => self.change_nodes(*action, names)?,
             Action::KillLater(name, point) => self.kill_later(name, *point)?,
             Action::Partition(names) => {
@@ -63,6 +56,15 @@ impl<M: Model> Run<M> {
             Action::LatencyOneWay(from, to, latency) => {
                 self.cluster.set_latency(self.node(from)?, self.node(to)?, *latency);
                 format!("Messages from {from} to {to} now take {latency:?}")
+            }
+            Action::Slow(name, delay, growth) => self.slow_down(name, *delay, *growth)?,
+            Action::Lossy(name, percent) => {
+                self.cluster.set_loss(self.node(name)?, f64::from(*percent) / 100.0);
+                format!("The network now loses {percent}% of the messages to and from {name}")
+            }
+            Action::CrashLoop(name, time) => {
+                self.crash_loops.insert(self.node(name)?, (self.now() + *time, *time));
+                format!("{name} will be killed and started in turn, every {time:?}")
             }
             Action::Add(name) => self.add(*name)?,
             Action::Remove(name) => self.remove(name)?,
@@ -123,6 +125,15 @@ impl<M: Model> Run<M> {
         Ok(description.unwrap_or_default())
     }
 
+    fn describe_and_send(&mut self, name: &str, words: &[&str]) -> Result<String> {
+        let request = self.send_request(self.node(name)?, words)?;
+        Ok(if M::HAS_OUTSIDE_CLIENTS {
+            format!("A client sends {name} a request: {request}")
+        } else {
+            format!("{name} is asked to {request}")
+        })
+    }
+
     fn change_nodes(&mut self, action: NodeAction, names: &[&str]) -> Result<String> {
         let mut nodes = Vec::new();
         for name in names {
@@ -173,6 +184,17 @@ impl<M: Model> Run<M> {
             NodeAction::Pause => self.cluster.pause(node),
             NodeAction::Resume => self.cluster.resume(node),
         }
+    }
+
+    fn slow_down(&mut self, name: &str, delay: Duration, growth: Duration) -> Result<String> {
+        self.cluster.slow_down(self.node(name)?, delay, growth);
+        Ok(if delay.is_zero() {
+            format!("Messages to and from {name} are no longer delayed")
+        } else if growth.is_zero() {
+            format!("Messages to and from {name} now take {delay:?} longer")
+        } else {
+            format!("The delay to and from {name} grows by {delay:?} over {growth:?}")
+        })
     }
 
     fn kill_later(&mut self, name: &str, point: CrashPoint) -> Result<String> {
@@ -272,7 +294,7 @@ impl<M: Model> Run<M> {
         node.with_context(|| format!("only {} can be added", list(spare.into_iter().map(M::name))))
     }
 
-    fn nodes(&self, names: &[&str]) -> Result<Vec<NodeId>> {
+    pub(super) fn nodes(&self, names: &[&str]) -> Result<Vec<NodeId>> {
         names.iter().map(|name| self.node(name)).collect()
     }
 

@@ -76,7 +76,7 @@ fn recover_ends_all_faults() {
 fn restart_keeps_the_disk_and_wipe_does_not() {
     let view = |action| transcript(&format!("setup;request n1 7;step 1;{action};step 1;view n1"));
     assert!(view("restart n1").ends_with("n1: [7].\n"));
-    assert!(view("crash n1;start n1").ends_with("n1: [7].\n"));
+    assert!(view("kill n1;start n1").ends_with("n1: [7].\n"));
     assert!(view("wipe n1").ends_with("n1: [].\n"));
 }
 

@@ -37,6 +37,7 @@ fn heartbeat(sequence: u64, incarnation: u64, view: ViewId) -> Message {
         receives_from: BTreeSet::from(ALL),
         view,
         promised: view,
+        slow: [].into(),
         is_joint: false,
         is_leaving: false,
         contacts: [].into(),

@@ -172,7 +172,11 @@ fn check_availability(history: &History) -> CheckResult {
     let is_severe = |fault: &&Fault| {
         matches!(
             fault.kind,
-            FaultKind::Bridge | FaultKind::Delay | FaultKind::Loss | FaultKind::Bandwidth
+            FaultKind::Bridge
+                | FaultKind::Delay
+                | FaultKind::Loss
+                | FaultKind::Bandwidth
+                | FaultKind::Slow
         ) || nodes <= 2 * fault.nodes.len()
             || fault.overlaps_another(&history.faults)
     };

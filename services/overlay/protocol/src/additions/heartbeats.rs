@@ -68,7 +68,7 @@ impl Overlay {
         let message = if self.is_leaving {
             Message::Leaving
         } else {
-            Message::Heartbeat { two_way: !self.is_silent(peer), clock: self.now }
+            Message::Heartbeat { two_way: !self.is_silent(peer) }
         };
         out.send(peer, message);
     }

@@ -1,6 +1,9 @@
-//! A link carries one message at a time, and 4 MiB take 17 s at 2 Mbit/s. Small requests and
-//! heartbeats wait behind such a payload, so other clients time out and a healthy neighbor seems
-//! dead. The lesson `slow-link` shows the run.
+//! A link delivers its messages in order, and 8 MiB take 7 s at 10 Mbit/s. Small requests wait
+//! behind such a payload, so other clients time out. The lesson `slow-link` shows the run.
+//!
+//! The host can't prevent this. It keeps a busy neighbor from seeming dead, but it never lets one
+//! message overtake another, because other protocols rely on their order. Nor can it take back a
+//! queued payload whose request has been cancelled.
 //!
 //! So a large payload travels in pieces, and its request follows the last one. The receiver
 //! acknowledges each piece, and `window.rs` keeps so few of them in flight that any other message
@@ -27,6 +30,13 @@ pub(crate) struct Transfers {
     outgoing: Vec<Outgoing>,
     window: Window,
     incoming: BTreeMap<RequestId, Incoming>,
+}
+
+impl Transfers {
+    /// How long a message that is sent now may have to wait behind pieces.
+    pub(super) fn longest_wait(&self) -> Duration {
+        self.window.longest_wait()
+    }
 }
 
 #[derive(Debug)]
@@ -78,7 +88,7 @@ impl Overlay {
         out: &mut Outbox<Self>,
     ) {
         if !self.config.additions.pieces || request.task.part.bytes.len() <= MIN_PIECE {
-            return self.send_with_echo(peer, request, out);
+            return self.send_with_deduction(peer, request, out);
         }
         let rest = std::mem::take(&mut request.task.part.bytes);
         request.bytes_in_pieces = rest.len();
@@ -110,7 +120,7 @@ impl Overlay {
         let done: Vec<_> = outgoing.extract_if(.., |transfer| transfer.rest.is_empty()).collect();
         for Outgoing { mut request, began, .. } in done {
             request.task.timeout = request.task.timeout.saturating_sub(self.now - began);
-            self.send_with_echo(peer, request, out);
+            self.send_with_deduction(peer, request, out);
         }
     }
 
@@ -121,7 +131,8 @@ impl Overlay {
         out: &mut Outbox<Self>,
     ) {
         let now = self.now;
-        self.neighbor(from).transfers.window.on_acknowledged(piece, now);
+        let neighbor = self.neighbor(from);
+        neighbor.transfers.window.on_acknowledged(piece, now, neighbor.round_trip);
         self.send_pieces(from, out);
     }
 }

@@ -102,7 +102,7 @@ impl<S: StateMachine> Raft<S> {
     /// duplicates.
     fn retry_proposals(&mut self, out: &mut Outbox<Self>) {
         let Some(leader) = self.leader else { return };
-        let timeout = self.response_timeout();
+        let timeout = self.timeout_for(self.leader);
         for (id, proposal) in self.proposals.iter_mut().take(RETRIES_LIMIT) {
             if proposal.term == self.current_term && proposal.sent_at + timeout < self.now {
                 proposal.sent_at = self.now;

@@ -19,7 +19,9 @@ use super::watches::{Stream, watch_of};
 /// Starts a cluster that accepts faults and keeps its leader. Also returns the leader and a
 /// follower.
 async fn start_with_long_timeouts(nodes: u64) -> (RaftCluster, u64, u64) {
-    let variables = [&[("ENSEMBLE_FAULTS", "on")][..], &LONG_ELECTION_TIMEOUTS].concat();
+    // These tests limit the bandwidth so much that one piece of a message takes seconds.
+    let links = [("ENSEMBLE_FAULTS", "on"), ("ENSEMBLE_LINK_MARGIN_MS", "5000")];
+    let variables = [&links[..], &LONG_ELECTION_TIMEOUTS].concat();
     let cluster = RaftCluster::start(nodes, &variables).await;
     cluster.wait_for_replication().await;
     let (leader, follower) = cluster.leader_and_follower().await;

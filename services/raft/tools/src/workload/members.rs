@@ -107,7 +107,7 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
     let may_change = operator.nodes.len() >= MIN_VOTERS && !client.is_size_changing();
     while may_change && client.wait_for(sleep(STEP_INTERVAL)).await.is_some() {
         let Some(listing) = operator.list(&client).await else { continue };
-        if !operator.repair(&client, &listing).await {
+        if !operator.repair(&client, &listing).await || client.is_measuring_latency() {
             continue;
         }
         let is_leader_due = leader_due <= Instant::now();
@@ -119,6 +119,7 @@ pub(super) async fn run(mut client: Client) -> Result<(), Failure> {
         } else if listing.voters().len() >= MIN_VOTERS
             && (is_leader_due || !listing.is_leader())
             && client.wait_for(sleep(PAUSE)).await.is_some()
+            && !client.is_measuring_latency()
         {
             operator.remove(&client, &listing).await;
         }

@@ -109,6 +109,7 @@ fn notified(step: &Step<'_>, notification: &Notification, clients: &Clients) -> 
         Notification::Event(_)
         | Notification::Revoked(..)
         | Notification::Ready(_)
+        | Notification::TooSlow
         | Notification::Membership(_) => return None,
     })
 }

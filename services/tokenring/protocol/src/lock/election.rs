@@ -46,10 +46,10 @@ impl RobustLock {
         let holder = self.holder.filter(|_| requested_round.is_none());
         let last = holder.or(self.ring.keys().next_back().copied());
         let before = self.successors(last.unwrap_or(self.me())).take_while(|id| *id != self.me());
-        out.arm(
-            Timer::TokenLost,
-            timeout + self.config.heartbeat / 5 * (before.count() as u32 + 1),
-        );
+        let head_start = self.config.heartbeat / 5;
+        // On long links, a candidate needs more time to collect its votes before the next one asks.
+        let per_candidate = head_start + self.links.margin / 2;
+        out.arm(Timer::TokenLost, timeout + head_start + per_candidate * before.count() as u32);
     }
 
     /// Starts an election if this node may vote itself, and otherwise waits longer.

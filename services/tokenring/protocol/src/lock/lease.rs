@@ -60,7 +60,7 @@ pub(crate) enum Readiness {
     Starting,
     /// It has a lease, or had one so recently that a new token may be about to be created.
     Ready,
-    /// Clients are rejected, so that they try another node.
+    /// It has no lease, or is slow. Clients are rejected, so that they try another node.
     NoMajority,
 }
 
@@ -116,6 +116,7 @@ impl RobustLock {
             round: self.round.unwrap_or(0),
             promised_us: self.promise_left(request.round).as_micros() as u64,
             version: self.membership.version,
+            can_serve: self.readiness != Readiness::NoMajority,
         };
         out.send(to, Message::Ack(ack));
     }
@@ -123,7 +124,8 @@ impl RobustLock {
     /// Asks for the promises if clients need a fresh lease, or if the node would not stay ready.
     pub(crate) fn refresh_lease(&mut self, out: &mut Outbox<TokenRing>) {
         let is_needed = if self.waiters.is_empty() {
-            self.lease_left() < self.config.token_timeout / 3
+            // On long links the node asks earlier, so that it has a lease when the token arrives.
+            self.lease_left() < self.config.token_timeout / 3 + self.links.margin
         } else {
             !self.has_fresh_lease()
         };
@@ -148,7 +150,7 @@ impl RobustLock {
     /// Counts a promise from the time of the request, because the response may have been delayed.
     pub(crate) fn on_ack(&mut self, from: NodeId, ack: Ack, out: &mut Outbox<TokenRing>) {
         let Some(sent_at) = self.sent_at(ack.request.stamp) else { return };
-        self.record_ack(from, ack.incarnation);
+        self.record_ack(from, ack);
         self.newest_round = self.newest_round.max(ack.round);
         if ack.request.round == self.highest.round() && self.membership.version <= ack.version {
             let promised = shorten_for_drift(Duration::from_micros(ack.promised_us));
@@ -178,7 +180,7 @@ impl RobustLock {
         self.lease.end = end;
         self.ready_until = end + self.time_to_elect();
         out.arm(Timer::NoMajority, self.lease_left());
-        if self.readiness != Readiness::Ready {
+        if self.readiness != Readiness::Ready && !self.is_slow() {
             self.readiness = Readiness::Ready;
             out.notify(Notification::Ready(true));
         }

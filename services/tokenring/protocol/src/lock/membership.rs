@@ -82,6 +82,7 @@ impl RobustLock {
         self.changes.heard_at = added.keys().map(heard_at).collect();
         self.acknowledged.retain(|id, _| ring.contains_key(id));
         self.suspected.retain(|id| ring.contains_key(id));
+        self.lapses.retain(|id, _| ring.contains_key(id));
         if self.ring != ring {
             self.ring = ring;
             out.notify(Notification::Membership(self.membership.clone()));

@@ -10,27 +10,28 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use super::RobustLock;
-use crate::{Event, Incarnation, Notification, TokenRing};
+use crate::{Ack, Event, Notification, TokenRing};
 
 impl RobustLock {
     /// The nodes that may get the token, in the order of the ring.
     pub(crate) fn receivers(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_available = |id: &NodeId| !self.suspected.contains(id) && !self.wants_to_leave(*id);
-        self.successors(self.me()).filter(is_available)
+        self.successors(self.me()).filter(is_available).filter(|id| self.may_pass_to(*id))
     }
 
     /// Records that a node responds. A request of its previous incarnation is void.
-    pub(crate) fn record_ack(&mut self, node: NodeId, incarnation: Incarnation) {
-        self.acknowledged.insert(node, (incarnation, self.now));
+    pub(crate) fn record_ack(&mut self, node: NodeId, ack: Ack) {
+        self.acknowledged.insert(node, (ack, self.now));
         if let Some(state) = &mut self.token {
-            state.requesters.retain(|id, requester| *id != node || *requester == incarnation);
+            state.requesters.retain(|id, requester| *id != node || *requester == ack.incarnation);
         }
     }
 
-    /// Suspects the nodes that have acknowledged nothing since this time.
+    /// Suspects the nodes that are slow, or have acknowledged nothing since this time.
     pub(crate) fn suspect_silent_nodes(&mut self, since: Duration, out: &mut Outbox<TokenRing>) {
         let is_silent = |id: &NodeId| self.acknowledged.get(id).is_none_or(|(_, at)| *at < since);
-        for node in self.successors(self.me()).filter(is_silent).collect::<Vec<_>>() {
+        let is_suspect = |id: &NodeId| is_silent(id) || self.links.slow.contains(id);
+        for node in self.successors(self.me()).filter(is_suspect).collect::<Vec<_>>() {
             self.suspect(node, out);
         }
     }
@@ -39,6 +40,7 @@ impl RobustLock {
     pub(crate) fn suspect(&mut self, node: NodeId, out: &mut Outbox<TokenRing>) {
         if self.config.has_skipping && self.ring.contains_key(&node) && self.suspected.insert(node)
         {
+            self.record_lapse(node);
             out.notify(Notification::Event(Event::Suspected(node)));
         }
     }

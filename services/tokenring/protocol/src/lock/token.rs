@@ -144,7 +144,7 @@ impl RobustLock {
     /// Grants the lock to the next client, or passes the token to the next requester.
     pub(crate) fn serve(&mut self, out: &mut Outbox<TokenRing>) {
         self.change_membership(out);
-        if self.is_leaving {
+        if self.is_leaving || self.is_slow() {
             return self.hand_over(out);
         }
         if self.needs_new_round() {
@@ -173,7 +173,7 @@ impl RobustLock {
     }
 
     fn next_neighbor(&self) -> Option<(NodeId, Incarnation)> {
-        self.receivers().find_map(|id| Some((id, self.acknowledged.get(&id)?.0)))
+        self.receivers().find_map(|id| Some((id, self.acknowledged.get(&id)?.0.incarnation)))
     }
 
     fn pass(&mut self, to: NodeId, receiver: Incarnation, out: &mut Outbox<TokenRing>) {
@@ -210,7 +210,7 @@ impl RobustLock {
         }
     }
 
-    /// Passes an idle token to the next node that responds, or announces a busy one.
+    /// Passes an idle token to the next reliable node, or announces a busy one.
     pub(crate) fn on_heartbeat(&mut self, out: &mut Outbox<TokenRing>) {
         let Some(state) = &self.token else {
             self.passed = self.passed.take().filter(|_| !self.lease_left().is_zero());
@@ -225,7 +225,7 @@ impl RobustLock {
             self.suspect_silent_nodes(announced_at, out);
         }
         let is_idle = has_announced && self.can_use_token() && self.waiters.is_empty();
-        match self.next_neighbor() {
+        match self.next_reliable_neighbor() {
             Some((next, incarnation)) if is_idle => self.pass(next, incarnation, out),
             Some(_) | None => {
                 self.announce(out);
@@ -244,7 +244,7 @@ impl RobustLock {
         self.arm_token_timeout(self.promise.until.saturating_sub(self.now), out);
     }
 
-    /// Passes the token on once it is free, because this node is stopping.
+    /// Passes the token on once it is free, because this node is stopping or slow.
     fn hand_over(&mut self, out: &mut Outbox<TokenRing>) {
         if self.token.as_ref().is_some_and(|state| state.lock.is_some()) {
             return;

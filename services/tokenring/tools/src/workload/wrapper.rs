@@ -70,6 +70,10 @@ pub(super) async fn run_commands(mut client: Client) -> Result<(), Failure> {
     let nodes = client.nodes(ROLE);
     let mut count = 0;
     while client.next().await || count == 0 {
+        // A command keeps the other clients waiting for seconds.
+        if count > 0 && client.is_measuring_latency() {
+            continue;
+        }
         let node = nodes.choose(&mut client.random).expect("the ring has nodes");
         let fault = process_fault(count);
         let input = Request {

@@ -49,7 +49,7 @@ fn old_address_of_a_node_is_dropped_once_it_responds_from_a_new_one() {
 
     let probe = test.requests.iter().find(|(to, ..)| *to == moved).expect("contacts are probed");
     let body = Body::Response { request_id: probe.1, response: lone_member() };
-    let message = Message { from: moved, to: peer(16), ring: None, body };
+    let message = Message { from: moved, to: peer(16), relays: vec![], ring: None, body };
     test.handle(Input::Message(message.from.node(), message));
     assert_eq!(test.node.ring().successors(), [peer(24)]);
 }

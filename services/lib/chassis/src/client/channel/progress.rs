@@ -1,8 +1,8 @@
 //! Distinguishes a silent server from a large message on a slow link.
 //!
-//! A megabyte takes four seconds at 2 Mbit/s. A client that limited the wait for a whole message
-//! would give up on a healthy server, and start the same transfer again, forever. Clients therefore
-//! limit only the time in which nothing is transferred.
+//! Ten megabytes take eight seconds at 10 Mbit/s. A client that limited the wait for a whole
+//! message would give up on a healthy server, and start the same transfer again, forever. Clients
+//! therefore limit only the time in which nothing is transferred.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,8 +13,8 @@ use tonic::body::Body;
 use crate::base::clock::{Stopwatch, sleep};
 
 /// The kernel's buffers hide the progress of a request, so its transfer is assumed to take this
-/// long per byte. That is 1 Mbit/s: half of the slowest link that we support.
-pub(crate) const TIME_PER_BYTE: Duration = Duration::from_micros(8);
+/// long per byte. That is 1 Mbit/s, which allows for a link that several clients share.
+const TIME_PER_BYTE: Duration = Duration::from_micros(8);
 /// Smaller messages take no time worth counting, in bytes.
 const LARGE_BYTES: usize = 64 << 10;
 

@@ -1,7 +1,8 @@
-//! Bulk transfers over slow links send their data once, and make no server suspect another.
+//! Bulk transfers over slow links send their data once. Neither they nor long links make a server
+//! suspect another, and they don't delay a failover elsewhere.
 
 use protocol::NodeId;
-use raft_protocol::Config;
+use raft_protocol::{ConfChange, Config, Route};
 use raft_store::Operation;
 use raft_store::replicated::{Message, Request};
 use simulator::FaultProfile;
@@ -11,12 +12,15 @@ use crate::ms;
 
 const MEGABIT: u64 = 1_000_000;
 
+fn size(message: &Message) -> usize {
+    rmp_serde::to_vec_named(message).expect("it encodes").len()
+}
+
 impl Cluster {
     /// Gives all links this bandwidth and a round trip of 80 ms.
     fn slow_down(&mut self, bits_per_second: u64) {
         let profile = FaultProfile { latency: ms(40)..=ms(40), ..FaultProfile::reliable() };
         self.simulator.set_fault_profile(profile);
-        let size = |message: &Message| rmp_serde::to_vec_named(message).expect("it encodes").len();
         self.simulator.set_bandwidth(bits_per_second, size);
     }
 
@@ -77,15 +81,55 @@ fn large_command_is_forwarded_and_replicated_once() {
 }
 
 #[test]
-fn margin_excuses_a_stalled_link_but_not_a_silent_leader() {
-    let mut cluster = Cluster::new(0, 3, true);
-    let (leader, _) = cluster.elect();
-    cluster.simulator.set_link_margin(ms(2_000));
-    cluster.run(ms(100));
-    let stalled = FaultProfile { latency: ms(900)..=ms(900), ..FaultProfile::reliable() };
-    cluster.simulator.set_fault_profile(stalled);
-    cluster.run(ms(3_000));
-    assert_eq!(cluster.suspicions, 0);
+fn distant_servers_hold_no_needless_elections() {
+    for seed in 0..5 {
+        let mut cluster = Cluster::new(seed, 5, true);
+        let far = FaultProfile { latency: ms(100)..=ms(250), ..FaultProfile::reliable() };
+        cluster.simulator.set_fault_profile(FaultProfile { is_fifo: true, ..far });
+        cluster.run(ms(5_000));
+        let (_, follower) = cluster.elect();
+        let before = cluster.suspicions;
+        cluster.put_bytes(follower, "key", 10);
+        cluster.run(ms(30_000));
+        assert_eq!(cluster.suspicions, before);
+    }
+}
+
+#[test]
+fn leadership_moves_to_a_server_that_is_far_from_the_majority() {
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(seed, 5, true);
+        let (leader, distant) = cluster.elect();
+        cluster.simulator.slow_down(distant, ms(100), ms(0));
+        cluster.run(ms(3_000));
+        let transfer = ConfChange::Transfer(Some(distant));
+        cluster.send(leader, |id| Request::ConfChange(id, transfer, Route::Forward));
+        cluster.run(ms(10_000));
+        assert!(cluster.outcomes.is_empty(), "the transfer has failed: {:?}", cluster.outcomes);
+        assert_eq!(cluster.elect().0, distant);
+    }
+}
+
+#[test]
+fn large_write_to_a_hung_follower_does_not_delay_a_failover() {
+    let mut cluster = Cluster::new(0, 5, true);
+    let (leader, follower) = cluster.elect();
+    cluster.simulator.set_bandwidth(1_000 * MEGABIT, size);
+    cluster.simulator.pause(follower);
+    cluster.put_bytes(leader, "large", 300_000);
     cluster.simulator.pause(leader);
-    assert!(cluster.run_until(|cluster| 0 < cluster.suspicions) < ms(3_300));
+    assert!(cluster.run_until(|cluster| 0 < cluster.suspicions) <= ms(300));
+}
+
+#[test]
+fn slow_follower_is_waited_for_once_the_majority_needs_it() {
+    let mut cluster = Cluster::new(0, 3, true);
+    let (leader, slow) = cluster.elect();
+    let fast = cluster.simulator.members().into_iter().find(|node| ![leader, slow].contains(node));
+    let fast = fast.expect("there are three servers");
+    cluster.simulator.slow_down(slow, ms(600), ms(5_000));
+    cluster.run(ms(15_000));
+    cluster.simulator.pause(leader);
+    cluster.run(ms(15_000));
+    cluster.put_bytes(fast, "key", 10);
 }

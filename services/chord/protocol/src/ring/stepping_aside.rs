@@ -1,0 +1,145 @@
+//! Without this file, a slow node is worse than a dead one. It responds just often enough to keep
+//! its ids, but too late to renew its lease, so nobody serves its keys. A node with lossy links
+//! does the same damage (`lossy_links.rs`), and so does one that crashes soon after every start.
+//!
+//! Such a node therefore steps aside: it reports that it is not a member, so its neighbors close
+//! the ring and its successor takes over its keys. It still votes, because an old group may need it
+//! for a majority. The node decides this itself, since its neighbors might disagree about a delay
+//! that is close to the limit. It returns once it has been healthy for [`RECOVERY_PERIOD`].
+//!
+//! A write needs r copies, so a node steps aside only if r others can do without it. Otherwise they
+//! wait for it. The `slow-node` and `crash-loop` scripts show examples.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::links::RECOVERY_PERIOD;
+use protocol::{LinkReport, Outbox};
+
+use super::{Phase, Purpose, Ring, Upcall};
+use crate::{Event, Handicap, Id, Membership, NodeInfo, Peer, PeerRequest};
+
+/// A node is in a crash loop once this many runs in a row were shorter than [`RECOVERY_PERIOD`].
+const SHORT_RUNS_LIMIT: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// Why the node has stepped aside, if it has.
+    handicap: Option<Handicap>,
+    /// The number of runs in a row that were short, not counting the current one.
+    short_runs: u32,
+    /// Whether the current run is no longer short.
+    has_run_long: bool,
+    started_at: Option<Duration>,
+    /// Its successors and fellow voters before the restart, unless they have stepped aside too.
+    substitutes: BTreeSet<Id>,
+    /// The number of peers whose links are much faster than this node's.
+    faster_peers: usize,
+    /// The node's links count as bad until this time.
+    bad_links_until: Duration,
+    /// The round trip to each slow peer.
+    slow_peers: BTreeMap<Id, Duration>,
+}
+
+impl State {
+    pub(super) fn restore(&mut self, membership: &Membership, voters: &[Peer]) {
+        self.short_runs = membership.short_runs;
+        self.substitutes =
+            voters.iter().chain(&membership.successors).map(|peer| peer.id).collect();
+        self.substitutes.remove(&membership.me.id);
+    }
+
+    /// The number that the node stores, in case it crashes now.
+    pub(super) fn short_runs_after_crash(&self) -> u32 {
+        if self.has_run_long { 0 } else { self.short_runs.saturating_add(1) }
+    }
+
+    pub(super) fn set_links(&mut self, report: &LinkReport) {
+        self.faster_peers = report.closer.len();
+        let slow = report.round_trips.iter().filter(|(node, _)| report.slow.contains(node));
+        self.slow_peers = slow.map(|(node, round_trip)| ((*node).into(), *round_trip)).collect();
+    }
+}
+
+impl Ring {
+    /// Whether the node is a member or has stepped aside. Either way it keeps track of the ring.
+    pub(super) fn has_joined(&self) -> bool {
+        matches!(self.phase, Phase::Member)
+    }
+
+    pub(crate) fn is_aside(&self) -> bool {
+        self.aside.handicap.is_some()
+    }
+
+    /// Steps aside or returns. Without replication, this node has the only copy of its keys.
+    pub(super) fn check_own_health(&mut self, out: &mut Outbox<Self>) {
+        if !self.config.additions.replication || !self.has_joined() {
+            return;
+        }
+        let has_bad_links = self.has_bad_links();
+        let is_crashing = self.is_in_crash_loop(out);
+        let handicap = is_crashing.then_some(Handicap::CrashLoop);
+        let handicap = handicap.or(has_bad_links.then_some(Handicap::BadLinks));
+        if self.aside.handicap != handicap {
+            self.aside.handicap = handicap;
+            out.notify(Upcall::Event(handicap.map_or(Event::Returned, Event::SteppedAside)));
+        }
+        // Idle links lose no messages, and the host closes them, so they would seem to be healthy.
+        for peer in if has_bad_links { self.successors.clone() } else { Vec::new() } {
+            self.ping(&peer, out);
+        }
+    }
+
+    fn has_bad_links(&mut self) -> bool {
+        let better_nodes = self.faster_nodes().max(self.more_reliable_nodes());
+        if self.config.replicas <= better_nodes {
+            self.aside.bad_links_until = self.now + RECOVERY_PERIOD;
+        }
+        self.now < self.aside.bad_links_until
+    }
+
+    /// Only direct links are measured. If those are slow, the nodes behind detours count too.
+    fn faster_nodes(&self) -> usize {
+        let has_detour = |peer: &&Peer| self.detours.relay_to(peer.id).is_some();
+        match self.aside.faster_peers {
+            0 => 0,
+            direct => direct + self.successors.iter().filter(has_detour).count(),
+        }
+    }
+
+    fn is_in_crash_loop(&mut self, out: &mut Outbox<Self>) -> bool {
+        let state = &mut self.aside;
+        let started_at = *state.started_at.get_or_insert(self.now);
+        if !state.has_run_long && started_at + RECOVERY_PERIOD <= self.now {
+            state.has_run_long = true;
+            out.notify(Upcall::MembershipChanged);
+        }
+        let can_be_spared = self.config.replicas <= state.substitutes.len();
+        !state.has_run_long && SHORT_RUNS_LIMIT <= state.short_runs && can_be_spared
+    }
+
+    /// Routes around a peer that has stepped aside. Even a late response counts, because it also
+    /// keeps the peer from being suspected.
+    pub(super) fn note_absence(&mut self, from: &Peer, info: &NodeInfo, out: &mut Outbox<Self>) {
+        if info.is_aside {
+            self.aside.substitutes.remove(&from.id);
+            self.remove_peer(from, &info.successors, out);
+        }
+    }
+
+    /// Asks a slow predecessor whether it has stepped aside. `check_predecessor` may never do so,
+    /// because on a slow link some other call is always pending.
+    pub(super) fn check_slow_predecessor(&mut self, out: &mut Outbox<Self>) {
+        let is_slow = |peer: &Peer| self.aside.slow_peers.contains_key(&peer.id);
+        if let Some(predecessor) = self.predecessor.clone().filter(is_slow) {
+            self.call(&predecessor, PeerRequest::GetInfo, Purpose::Ping, out);
+        }
+    }
+
+    /// The extra time for a call to a slow peer, which is called mostly when it is needed. The peer
+    /// may make a call of its own before it responds. A longer wait would outlast any lease.
+    pub(super) fn patience_with(&self, peer: Id) -> Duration {
+        let round_trip = self.aside.slow_peers.get(&peer).copied().unwrap_or_default();
+        round_trip.saturating_mul(2).min(self.config.lease())
+    }
+}

@@ -1,0 +1,129 @@
+//! Estimates two things about one link: how long it is, and whether messages are queued on it.
+//!
+//! The round trip comes from pings, which bypass the queue. The queue shows in the timestamps of
+//! messages: a message that took longer than a ping has waited for the difference. Both delays
+//! include the same unknown offset between the two clocks, so the clocks don't need to agree
+//! (as in LEDBAT: RFC 6817, section 2.4).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::{HINT_INTERVAL, PING_INTERVAL};
+
+/// The round trip is the median of this many samples, so that one late pong doesn't change it.
+const SAMPLES: usize = 3;
+/// A peer is silent after this many pings without a pong. Counting pings rather than time keeps a
+/// node that was paused from blaming its peers.
+const MISSED_LIMIT: u32 = 4;
+/// The default timeouts already allow for a shorter wait in a queue.
+const NOTABLE_WAIT: Duration = Duration::from_millis(50);
+/// A full link drops packets, and TCP delivers nothing until it has sent them again. So a transfer
+/// still counts as running for this many times the last piece's wait, up to `STALL_LIMIT`.
+const WAITS_PER_STALL: u32 = 4;
+const STALL_LIMIT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Estimator {
+    /// The latest round trips, each with the time at which it was measured.
+    samples: VecDeque<(Duration, Duration)>,
+    missed_pings: u32,
+    /// The figure in the peer's last ping.
+    majority_round_trip: Option<Duration>,
+    /// The [`transit`] of the last ping.
+    ping_transit: Option<i128>,
+    /// The [`transit`] of a message that doesn't wait in a queue.
+    base_transit: Option<i128>,
+    /// Until when the peer's messages count as queued.
+    receiving_until: Duration,
+    /// Until when this node's messages count as queued.
+    sending_until: Duration,
+    /// When the peer may next be told that its messages are queued.
+    next_progress: Duration,
+}
+
+impl Estimator {
+    /// Returns `None` until the first pong.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let mut sorted: Vec<_> = self.samples.iter().map(|(_, round_trip)| *round_trip).collect();
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) / 2).copied()
+    }
+
+    pub(super) fn majority_round_trip(&self) -> Option<Duration> {
+        self.majority_round_trip
+    }
+
+    pub(super) fn missed_pings(&self) -> u32 {
+        self.missed_pings
+    }
+
+    pub(super) fn responds(&self) -> bool {
+        !self.samples.is_empty() && self.missed_pings < MISSED_LIMIT
+    }
+
+    /// Whether messages are queued in either direction, and still making progress.
+    pub(super) fn is_transferring(&self, now: Duration) -> bool {
+        now < self.receiving_until.max(self.sending_until)
+    }
+
+    pub(super) fn on_ping_sent(&mut self) {
+        self.missed_pings = self.missed_pings.saturating_add(1);
+    }
+
+    pub(super) fn on_ping(&mut self, now: Duration, sent_at: Duration, majority: Option<Duration>) {
+        self.majority_round_trip = majority;
+        // One late ping must not hide a queue, so the faster of the last two counts.
+        let transit = transit(now, sent_at);
+        self.base_transit = Some(self.ping_transit.map_or(transit, |last| last.min(transit)));
+        self.ping_transit = Some(transit);
+    }
+
+    pub(super) fn on_pong(&mut self, now: Duration, sent_at: Duration) {
+        self.missed_pings = 0;
+        let round_trip = now.saturating_sub(sent_at);
+        // After a pause or a partition, many late pongs arrive at once. They say nothing about the
+        // length of the link, so they make one sample.
+        if let Some((at, last)) = self.samples.back_mut()
+            && now < *at + PING_INTERVAL / 2
+        {
+            *last = round_trip.min(*last);
+            return;
+        }
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, round_trip));
+    }
+
+    /// Returns how long the piece has waited in a queue, if the peer should be told.
+    pub(super) fn on_piece(&mut self, now: Duration, sent_at: Duration) -> Option<Duration> {
+        let transit = transit(now, sent_at);
+        let base = self.base_transit.map_or(transit, |base| base.min(transit));
+        self.base_transit = Some(base);
+        let waited = Duration::from_micros(u64::try_from(transit - base).unwrap_or(u64::MAX));
+        let was_queued = now < self.receiving_until;
+        self.receiving_until = now + allowed_stall(waited);
+        let is_queued = now < self.receiving_until;
+        if was_queued == is_queued && (!is_queued || now < self.next_progress) {
+            return None;
+        }
+        self.next_progress = now + HINT_INTERVAL;
+        Some(waited)
+    }
+
+    pub(super) fn on_progress(&mut self, now: Duration, waited: Duration) {
+        self.sending_until = now + allowed_stall(waited);
+    }
+}
+
+/// The one-way delay plus the offset between the two clocks, in microseconds.
+fn transit(now: Duration, sent_at: Duration) -> i128 {
+    now.as_micros() as i128 - sent_at.as_micros() as i128
+}
+
+fn allowed_stall(waited: Duration) -> Duration {
+    if waited < NOTABLE_WAIT {
+        return Duration::ZERO;
+    }
+    waited.saturating_mul(WAITS_PER_STALL).min(STALL_LIMIT)
+}

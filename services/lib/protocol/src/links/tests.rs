@@ -1,0 +1,138 @@
+use super::*;
+
+const ME: NodeId = NodeId(1);
+
+fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+/// Node 1, whose peers are numbered from 2 and have clocks that are an hour ahead.
+struct Node {
+    monitor: LinkMonitor,
+    now: Duration,
+}
+
+/// A peer's round trip to node 1 and its majority round trip in milliseconds, unless it is silent.
+type Peer = Option<(u64, u64)>;
+
+const NEAR: Peer = Some((1, 1));
+const FAR: Peer = Some((400, 400));
+const AHEAD: Duration = Duration::from_secs(3_600);
+
+impl Node {
+    fn new(peers: u64, extra_margin: Duration) -> Self {
+        let mut monitor = LinkMonitor::new(ME, extra_margin);
+        monitor.set_members((1..=peers + 1).map(NodeId));
+        (2..=peers + 1).for_each(|peer| monitor.open(NodeId(peer)));
+        Self { monitor, now: AHEAD / 2 }
+    }
+
+    /// Exchanges pings for a while, and returns the margin in milliseconds and the slow peers.
+    fn run(&mut self, seconds: u64, peers: &[Peer]) -> (u128, Vec<u64>) {
+        for _ in 0..2 * seconds {
+            self.now += PING_INTERVAL;
+            for (id, peer) in (2..).zip(peers) {
+                let Some((round_trip, majority)) = *peer else { continue };
+                let majority_round_trip = Some(ms(majority));
+                let ping = Signal::Ping { sent_at: self.now + AHEAD, majority_round_trip };
+                self.monitor.on_signal(self.now, NodeId(id), ping);
+                self.monitor.on_signal(
+                    self.now,
+                    NodeId(id),
+                    Signal::Pong(self.now - ms(round_trip)),
+                );
+            }
+            self.monitor.on_tick(self.now);
+        }
+        let report = self.monitor.report();
+        (report.margin.as_millis(), report.slow.iter().map(|peer| peer.0).collect())
+    }
+
+    /// Receives a piece from node 2, and returns for how many milliseconds the hints then continue.
+    fn hints_after_piece(&mut self, waited: Duration) -> u128 {
+        let arrival = self.now;
+        self.monitor.on_piece(arrival, NodeId(2), arrival + AHEAD - waited);
+        loop {
+            self.monitor.on_tick(self.now);
+            if !self.monitor.take_outputs().contains(&Output::Transferring(NodeId(2))) {
+                return (self.now - arrival).as_millis();
+            }
+            self.now += HINT_INTERVAL;
+        }
+    }
+}
+
+#[test]
+fn distant_peer_is_left_behind_until_a_majority_needs_it() {
+    let mut node = Node::new(2, Duration::ZERO);
+    assert_eq!(node.run(3, &[NEAR, FAR]), (0, vec![]));
+    assert_eq!(node.run(3, &[NEAR, FAR]), (0, vec![3]));
+    assert_eq!(node.run(3, &[None, FAR]), (1_400, vec![]));
+    assert_eq!(node.run(1, &[NEAR, FAR]), (0, vec![3]));
+}
+
+#[test]
+fn everyone_waits_when_everyone_is_far_away() {
+    let mut node = Node::new(4, Duration::ZERO);
+    assert_eq!(node.run(20, &[FAR; 4]), (1_400, vec![]));
+    assert!(node.monitor.report().closer.is_empty());
+}
+
+#[test]
+fn node_that_is_far_from_everyone_knows_that_it_is_slow() {
+    let mut node = Node::new(2, Duration::ZERO);
+    assert_eq!(node.run(6, &[Some((400, 1)), Some((400, 300))]), (1_400, vec![]));
+    assert_eq!(node.monitor.report().closer, [NodeId(2)].into());
+}
+
+#[test]
+fn one_long_link_does_not_make_its_peer_slow() {
+    assert_eq!(Node::new(2, Duration::ZERO).run(20, &[NEAR, Some((400, 1))]), (0, vec![]));
+}
+
+#[test]
+fn slow_peer_returns_only_after_it_has_been_fast_for_a_while() {
+    let mut node = Node::new(2, Duration::ZERO);
+    node.run(6, &[NEAR, FAR]);
+    assert_eq!(node.run(30, &[NEAR, Some((220, 220))]).1, [3]);
+    assert_eq!(node.run(8, &[NEAR, NEAR]).1, [3]);
+    assert_eq!(node.run(2, &[NEAR, FAR]).1, [3]);
+    assert_eq!(node.run(8, &[NEAR, NEAR]).1, [3]);
+    assert!(node.run(4, &[NEAR, NEAR]).1.is_empty());
+}
+
+#[test]
+fn extra_margin_keeps_a_distant_peer() {
+    assert_eq!(Node::new(2, ms(500)).run(20, &[NEAR, FAR]), (500, vec![]));
+}
+
+#[test]
+fn late_pongs_after_a_pause_do_not_lengthen_a_link() {
+    let mut node = Node::new(1, Duration::ZERO);
+    node.run(2, &[NEAR]);
+    node.run(5, &[None]);
+    for late in (1..=10).rev() {
+        node.monitor.on_signal(node.now, NodeId(2), Signal::Pong(node.now - ms(500 * late)));
+    }
+    node.monitor.on_tick(node.now + PING_INTERVAL);
+    assert_eq!(node.monitor.report().round_trips[&NodeId(2)], ms(1));
+}
+
+#[test]
+fn hints_last_in_proportion_to_the_wait_in_the_queue() {
+    let mut node = Node::new(1, Duration::ZERO);
+    node.run(2, &[NEAR]);
+    let hints = [10, 100, 5_000].map(|waited| node.hints_after_piece(ms(waited)));
+    assert_eq!(hints, [0, 400, 1_000]);
+}
+
+#[test]
+fn forged_signals_cause_a_limited_delay() {
+    let mut node = Node::new(1, Duration::ZERO);
+    let forged = Signal::Ping { sent_at: Duration::MAX, majority_round_trip: Some(Duration::MAX) };
+    for signal in [forged, Signal::Pong(Duration::ZERO), Signal::Progress(Duration::MAX)] {
+        node.monitor.on_signal(node.now, NodeId(2), signal);
+    }
+    assert_eq!(node.hints_after_piece(Duration::ZERO), 1_000);
+    assert_eq!(node.monitor.report().margin, MARGIN_LIMIT);
+}
