@@ -106,6 +106,11 @@ impl Service {
                  does not let a restarted node rejoin; {}",
                 advice::restart_together("multicast", &self.0.services)
             ),
+            None if self.0.peers.is_slow() => {
+                "is left out of the view, because its links are much slower than the other nodes'; \
+                 it rejoins once they have recovered, or if ENSEMBLE_LINK_MARGIN_MS allows for them"
+                    .to_owned()
+            }
             None => format!(
                 "waits for a majority of the members, or for all nodes if a majority has \
                  restarted; {}",

@@ -80,7 +80,7 @@ pub enum LockError {
     Taken,
     /// The lock did not become free in time.
     TimedOut,
-    /// The wait ended at a node that cannot reach a majority of the ring.
+    /// The wait ended at a node that cannot reach a majority of the ring, or only slowly.
     NoMajority,
     /// No node responds, or the node rejects the request.
     Failed(CallError),
@@ -91,7 +91,7 @@ impl fmt::Display for LockError {
         match self {
             Self::Taken => f.write_str("another client holds the lock"),
             Self::TimedOut => f.write_str("the lock did not become free in time"),
-            Self::NoMajority => f.write_str("cannot reach a majority of the ring"),
+            Self::NoMajority => f.write_str("cannot reach a majority of the ring in time"),
             Self::Failed(error) => error.fmt(f),
         }
     }

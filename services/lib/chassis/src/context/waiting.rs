@@ -114,7 +114,7 @@ impl Waiting {
             text.truncate(text.floor_char_boundary(TEXT_LIMIT));
             // A role cannot tell an injected fault from a real one, so its remedy may not help.
             if !text.is_empty() && !faults.injections().is_empty() {
-                text = format!("{text}; but first end its injected faults {}", advice::heal());
+                text = format!("{text}; first, end its injected faults {}", advice::heal());
             }
             let text = advice::adapt(&text);
             let is_lasting = text.is_empty() || !previous.is_empty();

@@ -28,6 +28,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const TRANSFER_WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 impl Links {
+    /// Whether this node is much farther from a majority than other members are.
+    pub fn is_slow(&self) -> bool {
+        !self.0.monitor.lock().report().closer.is_empty()
+    }
+
     /// Whether bulk data to or from this node is crossing a slow link.
     pub fn is_transferring(&self) -> bool {
         self.0.waiting.transfer_wait().is_some()
