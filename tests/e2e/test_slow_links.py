@@ -23,8 +23,9 @@ MEMBERS = ",".join(f"{node}={address}" for node, address in ADDRESSES.items())
 class Cluster:
     """Five nodes on both sides of the link."""
 
-    def __init__(self, directory: pathlib.Path, settings: dict[str, str]):
+    def __init__(self, directory: pathlib.Path, round_trip: float, settings: dict[str, str]):
         self.directory = directory
+        self.round_trip = round_trip
         self.settings = settings
         self.processes: list[programs.Process] = []
 
@@ -64,7 +65,7 @@ LINKS = {
 def nodes(request, tmp_path):
     megabits, round_trip, settings = LINKS[request.param]
     with link.connect(HOSTS, megabits=megabits, round_trip=round_trip):
-        cluster = Cluster(tmp_path, settings)
+        cluster = Cluster(tmp_path, round_trip, settings)
         yield cluster
         for process in cluster.processes:
             process.kill()
@@ -88,6 +89,9 @@ def test_raft_keeps_its_leader_and_replicates_a_large_value_once(nodes):
 
 
 def test_chord_stores_and_finds_a_large_value_without_suspecting_a_node(nodes):
+    if nodes.round_trip > 0.1:
+        # The two near nodes are far from the majority, and would otherwise step aside.
+        nodes.settings = {"ENSEMBLE_LINK_MARGIN_MS": "300"} | nodes.settings
     for node, address in ADDRESSES.items():
         nodes.start("chord-node", node, CHORD_ADDRESS=address, CHORD_JOIN=ADDRESSES[1])
     wait_until("the ring is stable", lambda: nodes.run(NEAR, "chord", "check"))
