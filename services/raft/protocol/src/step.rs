@@ -131,6 +131,8 @@ impl<S: StateMachine> Raft<S> {
         } else if self.leader == Some(peer) {
             self.fail_forwarded(out);
             self.on_leader_unreachable(out);
+        } else if self.leader.is_none() && self.voted_for == Some(peer) {
+            self.on_leader_unreachable(out);
         }
     }
 

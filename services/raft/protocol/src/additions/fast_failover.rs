@@ -6,6 +6,9 @@
 //! no connections, so that failure is still detected by the timeout. If the leader is alive after
 //! all, pre-vote keeps the early timeout from deposing it. Fast failover is Ensemble's own
 //! addition. The lesson `fast-failover` shows both runs.
+//!
+//! The same goes for the candidate that a follower has just voted for. Otherwise a server in a
+//! crash loop could collect the votes after every restart, and keep resetting the others' timers.
 
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ use rand::Rng as _;
 use crate::{Raft, Role, StateMachine};
 
 impl<S: StateMachine> Raft<S> {
-    /// Shortens the election timer, because the connection to the leader has broken.
+    /// Shortens the election timer, because the connection to the leader or candidate has broken.
     pub(crate) fn on_leader_unreachable(&mut self, out: &mut Outbox<Self>) {
         // A leader's lease stays valid even if its connection breaks.
         let is_on = self.config.fast_failover && !self.config.lease_reads;
