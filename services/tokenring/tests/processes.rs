@@ -104,7 +104,7 @@ async fn resource_rejects_the_old_holder_after_all_nodes_are_killed_and_restarte
 async fn assert_unreachable(address: String, deadline: Duration) {
     let client = Client::new(Connector::new(None), &[address], deadline).expect("an address");
     let error = within_deadline(client.lock(&LockOptions::default())).await.expect_err("no node");
-    assert!(error.to_string().starts_with("no node responds"), "{error}");
+    assert!(error.to_string().starts_with("no node is available"), "{error}");
 }
 
 #[tokio::test]

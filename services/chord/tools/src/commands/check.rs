@@ -48,6 +48,7 @@ impl Arguments {
             if is_done || deadline <= Instant::now() + POLL_INTERVAL {
                 let (snapshot, guarantees, doubts) = checked?;
                 report_losses(&snapshot, context).await;
+                report_absences(&snapshot, context).await;
                 return command::report(context.session, &guarantees, &doubts).await;
             }
             sleep(POLL_INTERVAL).await;
@@ -111,7 +112,7 @@ impl Arguments {
             let member_count = members.map(|state| (state.node.id, state.member_count));
             let finger = |id, index| finger(&states, id, index);
             all.extend([
-                check("chord/members", "No node is joining or leaving", others),
+                check("chord/members", "No node is joining, leaving or aside", others),
                 check(
                     "chord/successors",
                     "Every member has the right successors",
@@ -152,6 +153,15 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
             let loss = format!("writes to ids ({after}, {to}] may have been lost");
             session.progress(format!("{name} was told to forget a quorum, so {loss}")).await;
         }
+    }
+}
+
+/// Reports the nodes that have stepped aside. The ring is intact without them.
+async fn report_absences(snapshot: &RingSnapshot, context: &Context<'_>) {
+    for (_, state) in snapshot.states().filter(|(_, state)| state.phase == "aside") {
+        let name = context.name(&state.node);
+        let absence = format!("{name} serves no keys, because it is slow or keeps restarting");
+        context.session.progress(absence).await;
     }
 }
 

@@ -120,7 +120,7 @@ pub struct SendError {
 impl Display for CallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unreachable(problem) => write!(f, "no node responds: {problem}"),
+            Self::Unreachable(problem) => write!(f, "no node is available: {problem}"),
             Self::Rejected(status) => f.write_str(&reason(status)),
         }
     }

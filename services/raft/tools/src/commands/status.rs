@@ -93,8 +93,8 @@ fn incomplete(session: &Session, rows: &[Row]) -> Failure {
     let failure = Failure::new(format!("no response from {}", silent.join(", ")));
     if session.nodes("raft").len() < rows.len() {
         failure.remedy(
-            "if you are outside the nodes' network, forward a port to each node and list them all \
-             in --endpoints",
+            "a slow node may need a longer --timeout; if you are outside the nodes' network, \
+             forward a port to each node and list them all in --endpoints",
         )
     } else {
         failure
