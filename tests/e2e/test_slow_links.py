@@ -134,3 +134,16 @@ def test_gossip_keeps_its_members_up_under_many_large_writes(nodes):
     with concurrent.futures.ThreadPoolExecutor(20) as clients:
         list(clients.map(write, range(20)))
     assert nodes.count_logged("down") == failures
+
+
+def test_link_opens_although_its_round_trip_exceeds_the_dial_timeouts(tmp_path):
+    members = ",".join(f"{node}={ADDRESSES[node]}" for node in (1, 3))
+    with link.connect(HOSTS, megabits=10, round_trip=6):
+        nodes = Cluster(tmp_path, 6, {"MULTICAST_NODES": members})
+        try:
+            for node in (1, 3):
+                nodes.start("multicast-node", node, MULTICAST_ID=str(node))
+            wait_until("both have joined", lambda: nodes.count_logged("members 1, 3") >= 2)
+        finally:
+            for process in nodes.processes:
+                process.kill()

@@ -486,21 +486,32 @@ impl Links {
     async fn dial(self, to: NodeId) {
         let delay = self.links().get(&to).map_or(Duration::ZERO, PeerLink::retry_delay);
         tokio::time::sleep(delay).await;
-        let Some(peer) = self.links().get(&to).map(|link| link.peer.clone()) else { return };
-        match self.open(&peer).await {
+        let take = |link: &mut PeerLink| (link.peer.clone(), std::mem::take(&mut link.dial_time));
+        let Some((peer, dial_time)) = self.links().get_mut(&to).map(take) else { return };
+        let margin = dial_time.max(self.0.monitor.lock().report().margin);
+        let started = Instant::now();
+        match self.open(&peer, margin).await {
             Ok(Some((stream, frames))) => tokio::select! {
                 () = self.read(to, stream, frames) => (),
-                () = self.dial_signals(&peer) => (),
+                () = self.dial_signals(&peer, margin) => (),
             },
             Ok(None) => (),
-            Err(error) => self.fail(&peer, error).await,
+            Err(error) => {
+                if CONNECT_TIMEOUT <= started.elapsed() {
+                    tokio::spawn(self.clone().measure_dial_time(peer.clone()));
+                }
+                self.fail(&peer, error).await;
+            }
         }
     }
 
     /// Connects and performs the handshake. Returns `None` if the other node opened a link first.
-    async fn open(&self, peer: &Peer) -> Result<Option<(StreamId, Incoming)>, DialError> {
+    async fn open(
+        &self,
+        peer: &Peer,
+        margin: Duration,
+    ) -> Result<Option<(StreamId, Incoming)>, DialError> {
         let to = &peer.id;
-        let margin = self.0.monitor.lock().report().margin;
         let channel = self.connect_to(peer, CONNECT_TIMEOUT + margin).await?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
@@ -510,7 +521,7 @@ impl Links {
             Delayed::new(AfterHandshake::Waiting(outgoing), &self.0.faults, Lane::OutgoingData);
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
-        let (remote, incoming) = call(channel, peer, &local, Box::pin(outgoing)).await?;
+        let (remote, incoming) = call(channel, peer, &local, Box::pin(outgoing), margin).await?;
         let checked = self.0.hooks.check_details(peer, &remote.details).await;
         checked.map_err(|status| DialError::from_status(&status))?;
         let queue =
@@ -678,13 +689,14 @@ async fn call(
     peer: &Peer,
     handshake: &pb::Handshake,
     outgoing: Frames,
+    margin: Duration,
 ) -> Result<(pb::Handshake, Incoming), DialError> {
     let mut request = Request::new(Requests(outgoing));
     attach_handshake(request.metadata_mut(), handshake);
     let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
-    let Ok(response) = timeout(HANDSHAKE_TIMEOUT, client.link(request)).await else {
-        let reason =
-            format!("{}: the handshake timed out after {HANDSHAKE_TIMEOUT:?}", peer.address);
+    let limit = HANDSHAKE_TIMEOUT + margin;
+    let Ok(response) = timeout(limit, client.link(request)).await else {
+        let reason = format!("{}: the handshake timed out after {limit:.0?}", peer.address);
         return Err(DialError::Unreachable(reason));
     };
     let response = response.map_err(|status| DialError::from_status(&status))?;

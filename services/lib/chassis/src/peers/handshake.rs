@@ -3,20 +3,21 @@
 use std::time::Duration;
 
 use proto::ensemble::peers::v1 as pb;
-use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient;
 use protocol::NodeId;
-use tonic::{Request, Status};
+use tokio::time::Instant;
+use tonic::Status;
 use tracing::warn;
 
 use super::link::PeerLink;
 use super::{
-    Identity, Links, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, attach_handshake,
-    read_handshake, rejection,
+    Identity, Links, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, call, rejection,
 };
 use crate::base::clock::timeout;
 
 /// A node that does not respond for this long loses its id to a new process.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 5_000 } else { 1_500 });
+/// A link can't open if connecting and the handshake take longer than this.
+const DIAL_TIME_LIMIT: Duration = Duration::from_secs(30);
 /// How many rejections are remembered, so that each is logged once.
 const LOGGED_REJECTIONS_LIMIT: usize = 64;
 
@@ -105,7 +106,7 @@ impl Links {
         };
         // An open link may be stale, because a machine that loses power closes no connection.
         if let Some(earlier) = earlier
-            && let Ok(Some(incarnation)) = timeout(PROBE_TIMEOUT, self.probe(&earlier)).await
+            && let Some(incarnation) = self.probe(&earlier, PROBE_TIMEOUT).await
             && incarnation != remote.incarnation
         {
             return reject(OTHER_IDENTITY, &earlier);
@@ -113,14 +114,27 @@ impl Links {
         Ok(())
     }
 
+    /// Finds out whether a peer has timed out only because it is far away. The monitor needs an
+    /// open link, and longer attempts would be slow to notice a healed partition.
+    pub(super) async fn measure_dial_time(self, peer: Peer) {
+        let measuring = self.links().get(&peer.id).map(|link| link.measuring.clone());
+        let Some(Ok(_only_one)) = measuring.map(|mutex| mutex.try_lock_owned()) else { return };
+        let started = Instant::now();
+        if self.probe(&peer, DIAL_TIME_LIMIT).await.is_some()
+            && let Some(link) = self.links().get_mut(&peer.id).filter(|link| !link.is_open())
+        {
+            link.dial_time = started.elapsed();
+        }
+    }
+
     /// Returns the incarnation of the process at this peer's address, without opening a link.
-    async fn probe(&self, peer: &Peer) -> Option<u64> {
-        let channel = self.0.connector.connect(&peer.address, PROBE_TIMEOUT).await.ok()?;
-        let mut request = Request::new(tokio_stream::empty());
+    async fn probe(&self, peer: &Peer, limit: Duration) -> Option<u64> {
         let probe = pb::Handshake { is_probe: true, ..self.handshake(peer.id, 0) };
-        attach_handshake(request.metadata_mut(), &probe);
-        let response = PeerServiceClient::new(channel).link(request).await.ok()?;
-        let remote = read_handshake(response.metadata())?;
+        let exchange = async {
+            let channel = self.connect_to(peer, limit).await?;
+            call(channel, peer, &probe, Box::pin(tokio_stream::empty()), limit).await
+        };
+        let (remote, _) = timeout(limit, exchange).await.ok()?.ok()?;
         // After a move, the old address may belong to another cluster's node with the same id.
         self.0.hooks.check_details(peer, &remote.details).await.ok()?;
         Some(remote.incarnation)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use proto::ensemble::peers::v1::frame::Content;
 use proto::ensemble::peers::v1::{Frame, Stop};
 use protocol::NodeId;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::Stream;
 
@@ -90,6 +90,10 @@ pub(super) struct PeerLink {
     pub(super) incarnation: Option<u64>,
     /// How many of this node's connection attempts have failed.
     pub(super) failures: usize,
+    /// How long it has taken to reach a distant peer. The next attempt gets this much more time.
+    pub(super) dial_time: Duration,
+    /// Locked while that time is being measured.
+    pub(super) measuring: Arc<Mutex<()>>,
     /// Why the last attempt failed, unless a stream has opened since.
     pub(super) dial_error: Option<String>,
     /// Tells the reader of a stream to stop, because a new epoch replaced it. The new stream gets a
@@ -122,6 +126,8 @@ impl PeerLink {
             epoch: 0,
             incarnation: None,
             failures: 0,
+            dial_time: Duration::ZERO,
+            measuring: Arc::default(),
             dial_error: None,
             is_replaced: Arc::default(),
             broken_streams: 0,

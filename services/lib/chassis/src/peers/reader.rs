@@ -15,6 +15,7 @@ use super::delayed::{Delayed, Lane};
 use super::link::{PeerLink, StreamId};
 use super::{Incoming, Links, MESSAGE_LIMIT, OpenStream};
 use crate::client::channel::reason;
+use crate::driver::faults::Delivery;
 use crate::driver::traces::Cause;
 use crate::telemetry::reachability::LOST_PERIOD;
 
@@ -85,8 +86,16 @@ impl Links {
             self.update_monitor(|monitor, now| monitor.on_piece(now, from, sent_at));
         }
         if piece.wants_confirmation {
-            self.links().entry(from).and_modify(|link| link.confirmed_us = piece.sent_at_us);
-            self.send_signal(from, None);
+            let sent_at_us = piece.sent_at_us;
+            // The driver applies an injected delay, and the sender's span must last as long.
+            let delivery = match self.0.faults.signal_delivery(from) {
+                Delivery::Drop => Delivery::Deliver,
+                delivery @ (Delivery::Deliver | Delivery::Delay(_)) => delivery,
+            };
+            self.deliver(delivery, move |links| {
+                links.links().entry(from).and_modify(|link| link.confirmed_us = sent_at_us);
+                links.send_signal(from, None);
+            });
         }
         if earlier_pieces.is_empty() && !piece.is_continued {
             return Some(piece.data.clone());

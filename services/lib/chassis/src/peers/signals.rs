@@ -18,7 +18,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::delayed::{Delayed, Lane};
-use super::{DialError, HANDSHAKE_TIMEOUT, Incoming, Links, Peer};
+use super::{DialError, HANDSHAKE_TIMEOUT, Incoming, Links, Peer, call};
 use crate::base::clock;
 use crate::driver::faults::Delivery;
 
@@ -93,10 +93,10 @@ impl Links {
     }
 
     /// Keeps the signal stream of a link open, until this future is dropped.
-    pub(super) async fn dial_signals(&self, peer: &Peer) {
+    pub(super) async fn dial_signals(&self, peer: &Peer, margin: Duration) {
         loop {
             if let Err(DialError::Unreachable(reason) | DialError::Rejected { reason, .. }) =
-                self.exchange_signals(peer).await
+                self.exchange_signals(peer, margin).await
             {
                 tracing::debug!(to = peer.name, reason, "cannot open a signal stream");
             }
@@ -104,11 +104,11 @@ impl Links {
         }
     }
 
-    async fn exchange_signals(&self, peer: &Peer) -> Result<(), DialError> {
-        let channel = self.connect_to(peer, HANDSHAKE_TIMEOUT).await?;
+    async fn exchange_signals(&self, peer: &Peer, margin: Duration) -> Result<(), DialError> {
+        let channel = self.connect_to(peer, HANDSHAKE_TIMEOUT + margin).await?;
         let handshake = pb::Handshake { is_for_signals: true, ..self.handshake(peer.id, 0) };
         let (sender, outgoing) = self.signal_queue();
-        let (_, incoming) = super::call(channel, peer, &handshake, Box::pin(outgoing)).await?;
+        let (_, incoming) = call(channel, peer, &handshake, Box::pin(outgoing), margin).await?;
         self.read_signals(peer.id, sender, incoming).await;
         Ok(())
     }
@@ -147,17 +147,23 @@ impl Links {
         self.update_monitor(|monitor, now| monitor.ping(now, from));
         let mut frames = Delayed::new(incoming, &self.0.faults, Lane::Signals);
         while let Some(Ok(frame)) = frames.next().await {
-            match self.0.faults.signal_delivery(from) {
-                Delivery::Deliver => self.on_signal(from, frame),
-                Delivery::Delay(delay) => {
-                    let links = self.clone();
-                    tokio::spawn(async move {
-                        sleep(delay).await;
-                        links.on_signal(from, frame);
-                    });
-                }
-                Delivery::Drop => (),
+            let delivery = self.0.faults.signal_delivery(from);
+            self.deliver(delivery, move |links| links.on_signal(from, frame));
+        }
+    }
+
+    /// Handles an arrival now, later or never, as the injected faults have decided.
+    pub(super) fn deliver(&self, delivery: Delivery, handle: impl FnOnce(&Self) + Send + 'static) {
+        match delivery {
+            Delivery::Deliver => handle(self),
+            Delivery::Delay(delay) => {
+                let links = self.clone();
+                tokio::spawn(async move {
+                    sleep(delay).await;
+                    handle(&links);
+                });
             }
+            Delivery::Drop => (),
         }
     }
 
