@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chord_protocol::{Chord, Event, Id, IdSpace, Interval, Notification, Peer};
+use chord_protocol::{
+    Change, Chord, Event, Group, Id, IdSpace, Interval, Notification, StoredVotes, Voter,
+};
 use protocol::{NodeId, Protocol as _};
 use simulator::{
     EventCounts, Invariant, Observation, Run, Setup, Simulator, Stop, Violation, require,
@@ -88,8 +90,6 @@ pub(crate) struct Checker {
     leaving: BTreeMap<NodeId, bool>,
     /// The nodes that the command `progress` has sent requests to.
     pub(crate) healthy: BTreeSet<NodeId>,
-    /// The group of each owner's last election, unless a later one has taken over its id.
-    groups: BTreeMap<Id, Vec<Peer>>,
     /// The interval, the term and the event of each election.
     elections: Vec<(Interval, u64, usize)>,
     /// The successors of each member when the ring was last checked.
@@ -135,7 +135,6 @@ impl Checker {
             is_merging: false,
             leaving: BTreeMap::new(),
             healthy: BTreeSet::new(),
-            groups: BTreeMap::new(),
             elections: Vec::new(),
             successors: BTreeMap::new(),
             has_ring_changed: false,
@@ -162,11 +161,18 @@ impl Checker {
     /// A single slow node is no excuse, because the guarantee covers it in any group.
     fn has_faulty_group(&self, cluster: &Simulator<Chord>) -> bool {
         let faulty = cluster.members().len() - self.healthy.len();
-        let lacks_majority = |group: &Vec<Peer>| {
-            let healthy = group.iter().filter(|peer| self.healthy.contains(&peer.node()));
-            healthy.count() <= group.len() / 2
+        let lacks_majority = |group: &Group| {
+            let is_healthy = |voter: &&Voter| self.healthy.contains(&voter.peer.node());
+            group.voters.iter().filter(is_healthy).count() <= group.voters.len() / 2
         };
-        (1 < faulty || cluster.slowest_link().is_none()) && self.groups.values().any(lacks_majority)
+        // A faulty node may have changed its group without ever learning that it has won.
+        let votes: Vec<_> = self.healthy.iter().filter_map(|node| votes(cluster, *node)).collect();
+        let latest = |owner: NodeId| {
+            let known = votes.iter().filter_map(|votes| votes.assignment(owner.into()));
+            known.max_by_key(|assignment| (assignment.term, assignment.is_committed))
+        };
+        let mut groups = cluster.members().into_iter().filter_map(latest).flat_map(|it| &it.groups);
+        (1 < faulty || cluster.slowest_link().is_none()) && groups.any(lacks_majority)
     }
 
     /// The broken assumption that may have destroyed the only copies of some keys.
@@ -256,8 +262,6 @@ impl Checker {
                 }
                 Notification::Event(Event::Resumed) => self.is_merging = true,
                 Notification::Event(Event::Elected { interval, term, group }) => {
-                    self.groups.retain(|owner, _| !interval.contains(*owner, self.id_space));
-                    self.groups.insert(interval.to, group.clone());
                     if self.checks_elections {
                         self.check_election(step, *interval, *term, group.len())?;
                     }
@@ -395,4 +399,10 @@ fn find_every_key(run: &mut Run<ChordModel>) -> Result<Option<String>, Stop> {
         }
     }
     Ok(None)
+}
+
+/// The votes on a node's disk.
+fn votes(cluster: &Simulator<Chord>, node: NodeId) -> Option<&StoredVotes> {
+    let mut changes = cluster.records(node).iter().flatten().rev();
+    changes.find_map(|change| if let Change::State(_, votes) = change { Some(votes) } else { None })
 }

@@ -264,13 +264,14 @@ fn single_copy_setup(random: &mut StdRng) -> String {
 
 /// The settings of a real ring. In a larger one, a minority of the nodes could outvote a group.
 fn liveness_setup(random: &mut StdRng) -> String {
-    let nodes = random.random_range(5..=6);
+    let replicas = random.random_range(2..=3);
+    let nodes = 2 * replicas - random.random_range(0..=1);
     let latency = one_of(random, &[1, 1, 5, 20, 40]);
     let bandwidth = one_of(random, &[0, 0, 10, 100]);
     let recursive = random.random_range(0..=1);
     format!(
-        "nodes={nodes} replicas=3 random_bits=16 recursive={recursive} latency={latency} \
-         jitter=20 bandwidth={bandwidth} padding=2000 hints=50 check_elections=1"
+        "nodes={nodes} replicas={replicas} random_bits=16 recursive={recursive} \
+         latency={latency} jitter=20 bandwidth={bandwidth} padding=2000 hints=50 check_elections=1"
     )
 }
 

@@ -7,7 +7,7 @@
 //! | `ring/calls`, `ring/lookup` | the paper's remote calls and lookups, as messages |
 //! | `ring/bootstrap`, `ring/leave` | choosing between `create` and `join`; leaving the ring |
 //! | `record`, `ring/restart` | what a node keeps on disk; returning to the ring with it |
-//! | `ring/stepping_aside`, `ring/lossy_links` | giving up ids while the node is unfit to serve |
+//! | `ring/stepping_aside` | giving up ids while the node is unfit to serve |
 //! | `ring/detours` | reaching a node through a third one |
 //! | `ring/additions` | the hooks through which the paper's algorithm calls our additions |
 //! | `ring/…` | one file for each of the [`Additions`], starting with the failure it prevents |

@@ -193,8 +193,6 @@ pub struct NodeInfo {
     pub has_space: bool,
     /// Whether it has given up its ids for now.
     pub is_aside: bool,
-    /// Whether it has recently lost messages on many of its links.
-    pub is_lossy: bool,
 }
 
 /// Summarizes a set of items.

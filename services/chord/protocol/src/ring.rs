@@ -27,7 +27,6 @@ mod interface;
 mod leave;
 mod list_routing;
 mod lookup;
-mod lossy_links;
 mod member_count;
 mod merging;
 mod restart;
@@ -80,7 +79,6 @@ pub struct Ring {
     merging: merging::State,
     member_count: member_count::State,
     aside: stepping_aside::State,
-    losses: lossy_links::State,
     detours: detours::State,
 }
 
@@ -322,7 +320,6 @@ impl Ring {
             merging: merging::State::default(),
             member_count: member_count::State::default(),
             aside: stepping_aside::State::default(),
-            losses: lossy_links::State::default(),
             detours: detours::State::default(),
         }
     }
@@ -413,7 +410,6 @@ impl Ring {
             successors: self.successors.clone(),
             has_space: self.calls.has_space,
             is_aside: self.is_aside(),
-            is_lossy: self.is_lossy(),
         }
     }
 }

@@ -8,6 +8,8 @@
 //!   one node is far away, nobody waits for it, unless so many others fail that it is needed.
 //! - A node whose majority round trip is much longer than the others' is *slow*, and should give up
 //!   its job. Nodes include the figure in their pings, so both sides reach this verdict.
+//! - For that verdict, a link counts as longer if its pongs keep failing to arrive. So a node that
+//!   loses messages, or stops again and again, is slow too.
 //!
 //! Pings must not wait behind a node's messages, or a busy link would look like a long one. So the
 //! host carries [`Signal`]s on a separate connection.
@@ -30,17 +32,21 @@ pub const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with more links than this pings each of them less often.
 const PINGS_PER_INTERVAL: usize = 16;
+/// A round trip is out of date after this many pings without a pong.
+const STALE_PINGS: u32 = 20;
 /// The time between two [`Output::Transferring`] about one peer.
 const HINT_INTERVAL: Duration = Duration::from_millis(20);
 /// The default timeouts already allow for this round trip.
 const USUAL_ROUND_TRIP: Duration = Duration::from_millis(50);
 /// The margin is this many times the rest of the round trip, which allows for retransmissions.
 const ROUND_TRIPS_PER_MARGIN: u32 = 4;
-/// However long the links are, a dead peer must be noticed within seconds.
-const MARGIN_LIMIT: Duration = Duration::from_secs(8);
+/// A dead peer must be noticed eventually. An election still succeeds at a round trip of half this.
+const MARGIN_LIMIT: Duration = Duration::from_secs(20);
 /// How much time one node's long links may add to a request. Divided among the request's round
 /// trips, it gives the *tolerance*: how much longer than the others' a majority round trip may be.
 const DELAY_BUDGET: Duration = Duration::from_millis(460);
+/// Each repeated lapse adds this share of the tolerance to a link, so three of them exceed it.
+const TOLERANCE_PER_LAPSE: f64 = 0.4;
 /// A node must exceed the tolerance for this long to be slow, because giving up a job is expensive.
 const GRACE_PERIOD: Duration = Duration::from_secs(4);
 
@@ -55,7 +61,8 @@ pub struct LinkReport {
     pub slow: BTreeSet<NodeId>,
     /// If this node is slow itself, the members that are much closer to a majority.
     pub closer: BTreeSet<NodeId>,
-    /// The recent round trip to each peer, not counting the time that messages wait in a queue.
+    /// The recent round trip to each peer, not counting the time that messages wait in a queue. A
+    /// peer that has been silent for about ten seconds is left out.
     pub round_trips: BTreeMap<NodeId, Duration>,
 }
 
@@ -98,6 +105,8 @@ pub struct LinkMonitor {
     suspects: BTreeMap<NodeId, Duration>,
     /// When each slow node was last too slow. A verdict outlasts a broken link.
     slow: BTreeMap<NodeId, Duration>,
+    /// This node's majority round trip when it was last too slow.
+    slow_round_trip: Duration,
     next_ping: Duration,
     next_hint: Option<Duration>,
     last_hint: Option<Duration>,
@@ -118,6 +127,7 @@ impl LinkMonitor {
             links: BTreeMap::new(),
             suspects: BTreeMap::new(),
             slow: BTreeMap::new(),
+            slow_round_trip: Duration::ZERO,
             next_ping: Duration::ZERO,
             next_hint: None,
             last_hint: None,
@@ -166,6 +176,7 @@ impl LinkMonitor {
 
     /// Processes a signal from a peer.
     pub fn on_signal(&mut self, now: Duration, from: NodeId, signal: Signal) {
+        let interval = self.ping_interval();
         let Some(link) = self.links.get_mut(&from) else { return };
         match signal {
             Signal::Ping { sent_at, majority_round_trip } => {
@@ -174,7 +185,7 @@ impl LinkMonitor {
             }
             Signal::Pong(sent_at) => {
                 let is_first = link.round_trip().is_none();
-                link.on_pong(now, sent_at);
+                link.on_pong(now, sent_at, interval);
                 // The first election is under way, and needs the margin now.
                 if is_first {
                     self.update_report(now);
@@ -211,8 +222,7 @@ impl LinkMonitor {
             }
         }
         if self.next_ping <= now {
-            let intervals = 1 + self.links.len() / PINGS_PER_INTERVAL;
-            self.next_ping = now + PING_INTERVAL * intervals as u32;
+            self.next_ping = now + self.ping_interval();
             self.update_report(now);
             let advertised = self.advertised_round_trip();
             for peer in self.links.keys().copied().collect::<Vec<_>>() {
@@ -246,6 +256,10 @@ impl LinkMonitor {
         is_new
     }
 
+    fn ping_interval(&self) -> Duration {
+        PING_INTERVAL * (1 + self.links.len() / PINGS_PER_INTERVAL) as u32
+    }
+
     fn send_ping(&mut self, now: Duration, to: NodeId, majority_round_trip: Option<Duration>) {
         if let Some(link) = self.links.get_mut(&to) {
             link.on_ping_sent();
@@ -272,14 +286,30 @@ impl LinkMonitor {
         self.members.len().max(self.member_links().count()).div_ceil(2)
     }
 
-    /// The longest round trip within the closest majority. Silent members are chosen last, so a
-    /// distant member starts to count when a close one fails.
+    /// A link's round trip, plus a penalty for its lapses.
+    fn length(&self, link: &Estimator) -> Option<Duration> {
+        let share = TOLERANCE_PER_LAPSE * f64::from(link.repeated_lapses());
+        Some(link.round_trip()? + self.full_tolerance().mul_f64(share))
+    }
+
+    /// The links to the closest majority. Silent members are chosen last, so a distant member
+    /// starts to count when a close one fails.
+    fn majority(&self) -> impl Iterator<Item = &Estimator> {
+        let measured = self.member_links().filter(|(_, link)| link.round_trip().is_some());
+        let mut links: Vec<_> = measured.map(|(_, link)| link).collect();
+        links.sort_by_key(|link| (!link.responds(), self.length(link)));
+        links.into_iter().take(self.peers_needed())
+    }
+
     fn majority_round_trip(&self) -> Duration {
-        let measure = |link: &Estimator| Some((!link.responds(), link.round_trip()?));
-        let mut links: Vec<_> = self.member_links().filter_map(|(_, link)| measure(link)).collect();
-        links.sort_unstable();
-        links.truncate(self.peers_needed());
-        links.into_iter().map(|(_, round_trip)| round_trip).max().unwrap_or_default()
+        self.majority().filter_map(|link| self.length(link)).max().unwrap_or_default()
+    }
+
+    /// Lapses don't count here, because a lost message should be sent again soon.
+    fn margin(&self) -> Duration {
+        let longest = self.majority().filter_map(Estimator::round_trip).max().unwrap_or_default();
+        let margin = longest.saturating_sub(USUAL_ROUND_TRIP) * ROUND_TRIPS_PER_MARGIN;
+        margin.min(MARGIN_LIMIT) + self.extra_margin
     }
 
     /// A node without a majority advertises nothing, or it would seem to be a better leader.
@@ -290,16 +320,16 @@ impl LinkMonitor {
 
     fn update_report(&mut self, now: Duration) {
         let own = self.majority_round_trip();
-        let closer = self.closer_members(own);
         let peers = self.links.iter().filter(|(peer, link)| {
             let is_long = |round_trip| own + self.tolerance(**peer) < round_trip;
             // If the peer is close to a majority, only the link between us is slow. Treating that
             // peer as dead would make the nodes disagree about who is alive.
-            link.round_trip().is_some_and(is_long) && link.majority_round_trip().is_none_or(is_long)
+            self.length(link).is_some_and(is_long) && link.majority_round_trip().is_none_or(is_long)
         });
         let mut too_slow: BTreeSet<_> = peers.map(|(peer, _)| *peer).collect();
-        if !closer.is_empty() {
+        if self.leads(own).any(|(_, lead)| self.tolerance(self.me) < lead) {
             too_slow.insert(self.me);
+            self.slow_round_trip = own;
         }
         self.judge(now, &too_slow);
 
@@ -307,29 +337,43 @@ impl LinkMonitor {
             |(peer, link): &(NodeId, &Estimator)| link.responds() && !self.slow.contains_key(peer);
         let can_spare_slow = self.peers_needed() <= self.member_links().filter(is_usable).count();
         let slow = self.slow.keys().copied().filter(|node| can_spare_slow && *node != self.me);
-        let margin = own.saturating_sub(USUAL_ROUND_TRIP) * ROUND_TRIPS_PER_MARGIN;
+        let recent = self.links.iter().filter(|(_, link)| link.missed_pings() < STALE_PINGS);
         let round_trip = |(peer, link): (&NodeId, &Estimator)| Some((*peer, link.round_trip()?));
         self.report = LinkReport {
-            margin: margin.min(MARGIN_LIMIT) + self.extra_margin,
+            margin: self.margin(),
             slow: slow.collect(),
-            closer: if self.slow.contains_key(&self.me) { closer } else { BTreeSet::new() },
-            round_trips: self.links.iter().filter_map(round_trip).collect(),
+            closer: if self.slow.contains_key(&self.me) { self.closer() } else { BTreeSet::new() },
+            round_trips: recent.filter_map(round_trip).collect(),
         };
         self.has_new_report = true;
     }
 
-    /// The members whose majority round trip is shorter than `own` by more than the tolerance.
-    fn closer_members(&self, own: Duration) -> BTreeSet<NodeId> {
-        let is_short = |theirs: Duration| self.tolerance(self.me) < own.saturating_sub(theirs);
-        let responding = self.member_links().filter(|(_, link)| link.responds());
-        let closer =
-            responding.filter(|(_, link)| link.majority_round_trip().is_some_and(is_short));
+    /// How much shorter than `own` each member's majority round trip is.
+    fn leads(&self, own: Duration) -> impl Iterator<Item = (NodeId, Duration)> {
+        let is_member = |peer: &NodeId| self.members.is_empty() || self.members.contains(peer);
+        let links = self.links.iter().filter(move |(peer, _)| is_member(peer));
+        links.filter_map(move |(peer, link)| {
+            Some((*peer, own.saturating_sub(link.majority_round_trip()?)))
+        })
+    }
+
+    /// The members that can do this slow node's job. They are compared with its last bad figure, so
+    /// that the node stays out for as long as its peers keep it out. Half the tolerance is enough,
+    /// or jitter would keep changing the set.
+    fn closer(&self) -> BTreeSet<NodeId> {
+        let closer = self.leads(self.slow_round_trip).filter(|(peer, lead)| {
+            self.tolerance(self.me) / 2 < *lead && !self.slow.contains_key(peer)
+        });
         closer.map(|(peer, _)| peer).collect()
+    }
+
+    fn full_tolerance(&self) -> Duration {
+        DELAY_BUDGET / self.round_trips_per_request + self.extra_margin
     }
 
     /// A slow node must do better than the tolerance, so that one near the limit doesn't flap.
     fn tolerance(&self, node: NodeId) -> Duration {
-        let tolerance = DELAY_BUDGET / self.round_trips_per_request + self.extra_margin;
+        let tolerance = self.full_tolerance();
         if self.slow.contains_key(&node) { tolerance * 3 / 4 } else { tolerance }
     }
 

@@ -45,8 +45,7 @@ pub(crate) fn check<M: Model>(run: &mut Run<M>, healthy: &BTreeSet<NodeId>) -> R
     let (with_slow, node) = slowest_request(run, healthy)?;
     if let [slow] = faulty[..]
         && SLOW_NODE_ALLOWANCE < with_slow
-        && run.cluster().is_only_slow(slow)
-        && !run.is_in_crash_loop(slow)
+        && run.is_only_slow(slow)
     {
         run.kill(slow);
         let (with_dead, _) = slowest_request(run, healthy)?;
@@ -164,8 +163,12 @@ fn draw_fault(node: &str, nodes: &[String], random: &mut StdRng) -> Vec<String> 
     }
 }
 
-/// Draws a delay from 10 ms to 5 s. Each order of magnitude is about equally likely.
+/// Draws a stutter, or a delay from 10 ms to 5 s. Each order of magnitude is about equally likely.
 fn draw_slowdown(node: &str, random: &mut StdRng) -> String {
+    if random.random_ratio(1, 5) {
+        let paused = random.random_range(1_000..=4_000);
+        return format!("stutter {node} {paused}ms {}ms", random.random_range(100..=1_000));
+    }
     let shortest = 10 << random.random_range(0..9_u32);
     let delay: u64 = random.random_range(shortest..=5_000.min(2 * shortest));
     if random.random() {

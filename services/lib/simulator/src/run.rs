@@ -94,10 +94,21 @@ pub struct Run<M: Model> {
     wiped: BTreeSet<NodeId>,
     /// The nodes whose state `given` has set.
     hand_built: BTreeSet<NodeId>,
-    /// For each node in a crash loop, when it is next killed or started, and the time in between.
-    crash_loops: BTreeMap<NodeId, (Duration, Duration)>,
+    /// The faults that repeat, each with the time of its next turn.
+    loops: BTreeMap<NodeId, (Duration, Loop)>,
     last_request_id: u64,
     notifications: Vec<(NodeId, Notification<M>)>,
+}
+
+/// A fault that comes and goes.
+#[derive(Clone, Copy)]
+enum Loop {
+    /// The node is down for this long, and then up for as long.
+    Crash(Duration),
+    Stutter {
+        paused: Duration,
+        running: Duration,
+    },
 }
 
 impl<M: Model> Run<M> {
@@ -330,7 +341,7 @@ impl<M: Model> Run<M> {
             known: BTreeSet::new(),
             wiped: BTreeSet::new(),
             hand_built: BTreeSet::new(),
-            crash_loops: BTreeMap::new(),
+            loops: BTreeMap::new(),
             last_request_id: 0,
             notifications: Vec::new(),
         })
@@ -346,7 +357,7 @@ impl<M: Model> Run<M> {
             (_, true) => "start",
             (_, false) => "have started, and have had time to find each other",
         };
-        self.as_one_event(|run| {
+        self.as_one_event(RECOVERY, |run| {
             run.fast_forward(|run| {
                 for node in &nodes {
                     run.start_node(*node);
@@ -364,7 +375,7 @@ impl<M: Model> Run<M> {
     fn execute_command(&mut self, line: &str, command: &Command) -> Result<(), Stop> {
         let result = match command {
             Command::Run(time) => self.advance(*time),
-            Command::Skip(time, text) => self.as_one_event(|run| {
+            Command::Skip(time, text) => self.as_one_event(RECOVERY, |run| {
                 run.advance(*time)?;
                 let text = if text.is_empty() { "the nodes continue" } else { text };
                 Ok(format!("Within {} ms, {text}", time.as_millis()))
@@ -373,12 +384,14 @@ impl<M: Model> Run<M> {
                 (0..*count).try_for_each(|_| self.step(Duration::MAX).map(drop))
             }
             Command::Until(text) => self.advance_to_sentence(text),
-            Command::Recover => self.as_one_check(RECOVERY, Self::recover),
+            Command::Recover => {
+                self.as_one_event(RECOVERY, |run| run.recover().map(|()| RECOVERY.to_owned()))
+            }
             Command::Progress(names) => {
                 let text = format!("The faults of {} end, and clients send requests", list(names));
-                self.as_one_check(&text, |run| {
+                self.as_one_event(&text, |run| {
                     let healthy = run.nodes(names)?.into_iter().collect();
-                    liveness::check(run, &healthy)
+                    liveness::check(run, &healthy).map(|()| text.clone())
                 })
             }
             Command::Show(detail) => {
@@ -386,8 +399,8 @@ impl<M: Model> Run<M> {
                 self.recorder.iter_mut().for_each(|recorder| recorder.detail = *detail);
                 Ok(())
             }
-            Command::Given(name, words) => self.as_one_event(|run| run.give(name, words)),
-            Command::Custom(words) => self.as_one_event(|run| M::act(run, words)),
+            Command::Given(name, words) => self.as_one_event(RECOVERY, |run| run.give(name, words)),
+            Command::Custom(words) => self.as_one_event(RECOVERY, |run| M::act(run, words)),
             Command::Act(action) => self.check_limits().and_then(|()| {
                 let text = self.act(action)?;
                 self.finish_command(text);
@@ -407,7 +420,7 @@ impl<M: Model> Run<M> {
         if let Some(latency) = slowest_link {
             self.advance(latency)?;
         }
-        let deadline = self.now() + 2 * RECOVERY_PERIOD;
+        let deadline = self.now() + 3 * RECOVERY_PERIOD;
         while self.now() < deadline && self.has_slow_verdict() {
             self.advance(RECOVERY_PERIOD / 10)?;
         }
@@ -416,41 +429,30 @@ impl<M: Model> Run<M> {
 
     fn has_slow_verdict(&self) -> bool {
         let mut reports = self.known.iter().filter_map(|node| self.cluster.link_report(*node));
-        reports.any(|report| !report.slow.is_empty())
+        reports.any(|report| !report.slow.is_empty() || !report.closer.is_empty())
     }
 
     /// Ends the faults of these nodes, and changes these parameters of the network.
     pub(crate) fn end_faults(&mut self, nodes: &BTreeSet<NodeId>, network: &[&str]) -> Result<()> {
         self.setup = self.setup.with_network(network)?;
         self.cluster.set_fault_profile(self.setup.fault_profile());
-        self.crash_loops.retain(|node, _| !nodes.contains(node));
+        self.loops.retain(|node, _| !nodes.contains(node));
         self.cluster.end_faults(nodes);
         Ok(())
     }
 
-    pub(crate) fn is_in_crash_loop(&self, node: NodeId) -> bool {
-        self.crash_loops.contains_key(&node)
-    }
-
-    /// Runs a check that lets time pass, and records it as one event with this sentence.
-    fn as_one_check(
-        &mut self,
-        text: &str,
-        check: impl FnOnce(&mut Self) -> Result<(), Stop>,
-    ) -> Result<(), Stop> {
-        self.record_as_one_event(text, |run| check(run).map(|()| text.to_owned()))
+    /// Whether a node's only fault is that it is slow or stutters, and no messages are lost.
+    pub(crate) fn is_only_slow(&self, node: NodeId) -> bool {
+        let is_slow = match self.loops.get(&node) {
+            Some((_, fault)) => matches!(fault, Loop::Stutter { .. }),
+            None => self.cluster.is_slowed_down(node) && !self.cluster.is_paused(node),
+        };
+        is_slow && self.cluster.is_up(node) && !self.cluster.loses_messages()
     }
 
     /// Does some work, and records all its changes as one event, with the sentence that it returns.
-    fn as_one_event(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<String, Stop>,
-    ) -> Result<(), Stop> {
-        self.record_as_one_event(RECOVERY, work)
-    }
-
     /// `check` is the sentence for a violation that belongs to no step.
-    fn record_as_one_event(
+    fn as_one_event(
         &mut self,
         check: &str,
         work: impl FnOnce(&mut Self) -> Result<String, Stop>,
@@ -520,24 +522,39 @@ impl<M: Model> Run<M> {
 
     /// Takes the next step, and checks the invariants. Returns `None` at the time `until`.
     fn step(&mut self, until: Duration) -> Result<Option<Step<M::Protocol>>, Stop> {
-        let turns = |run: &Self| run.crash_loops.iter().map(|(node, (at, _))| (*at, *node)).min();
+        let turns = |run: &Self| run.loops.iter().map(|(node, (at, _))| (*at, *node)).min();
         while let Some((at, node)) = turns(self).filter(|(at, _)| *at <= until) {
             if let Some(step) = self.step_cluster(at)? {
                 return Ok(Some(step));
             }
-            self.turn_crash_loop(node);
+            self.turn_loop(node);
         }
         self.step_cluster(until)
     }
 
-    fn turn_crash_loop(&mut self, node: NodeId) {
-        self.crash_loops.entry(node).and_modify(|(at, time)| *at += *time);
-        if !self.cluster.is_up(node) {
-            return self.start_node(node);
-        }
-        self.kill(node);
-        if let Some(recorder) = &mut self.recorder {
-            let text = format!("{} is killed", M::name(node));
+    fn turn_loop(&mut self, node: NodeId) {
+        let (at, fault) = self.loops[&node];
+        let (time, change) = match fault {
+            Loop::Crash(time) if self.cluster.is_up(node) => {
+                self.kill(node);
+                (time, Some("is killed"))
+            }
+            Loop::Crash(time) => {
+                self.start_node(node);
+                (time, None)
+            }
+            Loop::Stutter { running, .. } if self.cluster.is_paused(node) => {
+                self.cluster.resume(node);
+                (running, Some("resumes"))
+            }
+            Loop::Stutter { paused, .. } => {
+                self.cluster.pause(node);
+                (paused, Some("is paused"))
+            }
+        };
+        self.loops.insert(node, (at + time, fault));
+        if let (Some(recorder), Some(change)) = (&mut self.recorder, change) {
+            let text = format!("{} {change}", M::name(node));
             recorder.add_action(self.cluster.now(), self.cluster.take_journal(), text);
         }
     }

@@ -11,7 +11,7 @@ const BYTES_LIMIT: usize = 512 << 10;
 const COMMANDS_LIMIT: usize = 20_000;
 /// The longest request, so that a script cannot fill the memory of the nodes.
 const REQUEST_BYTES_LIMIT: usize = 200;
-/// The shortest time between a kill and a start in a crash loop.
+/// The shortest phase of a crash loop or a stutter.
 const MIN_LOOP_TIME: Duration = Duration::from_millis(10);
 /// The longest run.
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(1_800);
@@ -71,6 +71,8 @@ pub(crate) enum Action<'a> {
     Lossy(&'a str, u8),
     /// Kills and starts a node in turn, with this time in between.
     CrashLoop(&'a str, Duration),
+    /// Pauses a node for the first time, resumes it for the second, and repeats that.
+    Stutter(&'a str, Duration, Duration),
     Add(Option<&'a str>),
     Remove(&'a str),
     Fire(&'a str, &'a str),
@@ -214,10 +216,9 @@ impl<'a> Action<'a> {
                 let percent = percent.parse().ok().filter(|percent| *percent <= 100);
                 Self::Lossy(node, percent.context("expected a percentage from 0 to 100")?)
             }
-            ["crash-loop", node, time] => {
-                let time = duration(time)?;
-                ensure!(MIN_LOOP_TIME <= time, "the time must be at least {MIN_LOOP_TIME:?}");
-                Self::CrashLoop(node, time)
+            ["crash-loop", node, time] => Self::CrashLoop(node, loop_time(time)?),
+            ["stutter", node, paused, running] => {
+                Self::Stutter(node, loop_time(paused)?, loop_time(running)?)
             }
             ["add"] | ["add", _] => Self::Add(words.get(1).copied()),
             ["remove", node] => Self::Remove(node),
@@ -248,6 +249,12 @@ impl<'a> Messages<'a> {
 }
 
 /// A message must take some time, or two nodes could answer each other forever in one instant.
+fn loop_time(word: &str) -> Result<Duration> {
+    let time = duration(word)?;
+    ensure!(MIN_LOOP_TIME <= time, "the time must be at least {MIN_LOOP_TIME:?}");
+    Ok(time)
+}
+
 fn latency(word: &str) -> Result<Duration> {
     let latency = duration(word)?;
     ensure!(!latency.is_zero(), "a latency must be greater than zero");

@@ -405,10 +405,6 @@ pub(crate) fn check_recovery(run: &mut Run<MulticastModel>) -> Result<(), Stop> 
     if start_needed_nodes(run) {
         retry_for(run, time / 2)?;
     }
-    // A node that was lossy stays out until the others have received up to 64 of its heartbeats.
-    if run.cluster().nodes().any(|(_, node)| !node.left_behind().is_empty()) {
-        retry_for(run, 64 * run.setup().duration("heartbeat"))?;
-    }
     for node in running(run) {
         run.request(node, "send again")?;
     }

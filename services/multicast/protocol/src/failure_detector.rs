@@ -9,7 +9,6 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox};
 
 use crate::lamport::Conventions;
-use crate::lossy_members::Losses;
 use crate::messages::{
     Configuration, CrashVector, Heartbeat, Message, Notification, Phase, ViewId,
 };
@@ -33,10 +32,9 @@ pub(crate) struct PeerState {
     pub(crate) received_at: Option<Duration>,
     /// Tells when the batches that it has not acknowledged are lost.
     pub(crate) probe: LossProbe,
-    pub(crate) losses: Losses,
     /// The nodes that it doesn't suspect.
     pub(crate) receives_from: BTreeSet<NodeId>,
-    /// The nodes that it finds slow or lossy.
+    /// The nodes that it finds slow.
     pub(crate) slow: BTreeSet<NodeId>,
     /// Its view.
     pub(crate) view: ViewId,
@@ -56,7 +54,6 @@ impl Default for PeerState {
             latest: HeartbeatId::default(),
             received_at: None,
             probe: LossProbe::default(),
-            losses: Losses::default(),
             receives_from: BTreeSet::new(),
             slow: BTreeSet::new(),
             view: ViewId::NONE,
@@ -74,7 +71,6 @@ impl Multicast {
     pub(crate) fn send_heartbeats(&mut self, now: Duration, out: &mut Outbox<Self>) {
         self.heartbeats += 1;
         let receives_from = self.alive_peers(now).collect::<BTreeSet<_>>();
-        let slow = self.slow_peers(now);
         let contacts = self.contacts(now);
         for node in self.peers.keys().copied().collect::<Vec<_>>() {
             let heartbeat = Heartbeat {
@@ -82,7 +78,7 @@ impl Multicast {
                 echo: self.peers[&node].latest.sequence,
                 crash_vector: self.crash_vector.clone(),
                 receives_from: receives_from.clone(),
-                slow: slow.clone(),
+                slow: self.links.slow.clone(),
                 view: self.view.id,
                 promised: self.promised,
                 is_joint: self.configuration.is_joint(),
@@ -114,7 +110,6 @@ impl Multicast {
         let was_suspected = self.heard_peers(now).all(|node| node != from);
         self.discover(now, from, heartbeat.contacts, out);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        let is_gap = peer.latest.sequence.saturating_add(1) < latest.sequence;
         peer.latest = latest;
         peer.received_at = Some(now);
         peer.receives_from = heartbeat.receives_from;
@@ -125,7 +120,6 @@ impl Multicast {
         }
         peer.is_joint = heartbeat.is_joint;
         peer.is_leaving = heartbeat.is_leaving;
-        self.count_gap(now, from, is_gap); // lossy_members.rs
         self.merge_configuration(heartbeat.view, heartbeat.is_joint);
         if was_suspected {
             // All nodes learn at once that this one no longer suspects the sender.

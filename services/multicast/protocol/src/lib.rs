@@ -14,7 +14,6 @@
 //! | `retransmission.rs` | reliable channels | one lost message stops the group |
 //! | `failure_detector.rs`, `view_change.rs` | views | one crash stops the group |
 //! | `slow_members.rs` | views without slow nodes | one slow link delays every message |
-//! | `lossy_members.rs` | views without lossy nodes | one lossy link stalls the group |
 //! | `history.rs` | history transfer | a node that rejoins has a gap |
 //! | `reconfiguration.rs` | joining and leaving | the set of nodes can never change |
 //!
@@ -45,7 +44,6 @@ mod failure_detector;
 mod fixed_group;
 mod history;
 pub mod lamport;
-mod lossy_members;
 mod messages;
 mod posts;
 mod reconfiguration;

@@ -268,7 +268,7 @@ pub struct Heartbeat {
     pub crash_vector: CrashVector,
     /// The nodes from which the sender receives heartbeats, except those that are left behind.
     pub receives_from: BTreeSet<NodeId>,
-    /// The nodes that the sender finds slow or lossy.
+    /// The nodes that the sender finds slow.
     pub slow: BTreeSet<NodeId>,
     /// The sender's view.
     pub view: ViewId,

@@ -1,5 +1,6 @@
 //! Slow members. Every delivery waits for every member, so one member behind a slow link delays all
-//! messages, although its heartbeats keep arriving (see the script `slow-member`).
+//! messages, although its heartbeats keep arriving (see the script `slow-member`). A member that
+//! loses half of its messages does the same, because every delivery waits for a retransmission.
 //!
 //! The host measures the links, and reports the nodes that are much slower than a majority. Such a
 //! node is *left behind*: the others treat it as suspected, and form a view without it. It joins
@@ -22,7 +23,7 @@ impl Multicast {
     pub(crate) fn choose_left_behind(&mut self, now: Duration) {
         // One node's verdict is enough. If the nodes disagreed, they would see a broken link, and
         // might remove its healthy end.
-        let mut slow = self.slow_peers(now);
+        let mut slow = self.links.slow.clone();
         slow.extend(self.heard_peers(now).flat_map(|node| &self.peers[&node].slow));
         // The host counts the nodes that respond, but a restarted node isn't part of a quorum yet.
         let can_spare = !slow.is_empty() && {

@@ -206,7 +206,6 @@ impl ByzantineNode {
             has_space: self.random.random(),
             leaving: self.random.random(),
             is_aside: self.random.random(),
-            is_lossy: self.random.random(),
         }
     }
 

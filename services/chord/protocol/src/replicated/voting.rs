@@ -38,6 +38,12 @@ pub struct StoredVotes {
 }
 
 impl StoredVotes {
+    /// The latest assignment of an id that the node knows.
+    pub fn assignment(&self, id: Id) -> Option<&Assignment> {
+        let range = self.assignments.iter().rfind(|(first, _)| *first <= id);
+        range.map(|(_, assignment)| assignment)
+    }
+
     /// The voters of the assignments that include the voter with this identity.
     pub(crate) fn fellow_voters(&self, identity: u64) -> Vec<Peer> {
         let assignments = self.assignments.iter().map(|(_, assignment)| assignment);

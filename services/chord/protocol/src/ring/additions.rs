@@ -11,11 +11,11 @@ use crate::{Body, NodeInfo, Peer, PeerResponse};
 impl Ring {
     pub(super) fn before_round(&mut self, out: &mut Outbox<Self>) {
         self.detector.expire(self.now);
-        self.losses.expire(self.now);
         self.merging.rounds += 1;
         self.repeat_leave();
         self.repeat_announcement(out);
         self.check_own_health(out);
+        self.keep_bad_links_open(out);
         self.check_slow_predecessor(out);
         self.review_detours(out);
     }
@@ -27,12 +27,13 @@ impl Ring {
         body: &Body,
         out: &mut Outbox<Self>,
     ) {
+        // A process that is stopped most of the time rarely gets to its next round.
+        self.check_own_health(out);
         self.note_return_path(from, relays, body);
         if matches!(body, Body::Response { .. }) {
             self.mark_alive(from, out);
         }
         if let Body::Response { response: PeerResponse::Info(info), .. } = body {
-            self.losses.on_info(from.id, info);
             self.note_absence(from, info, out);
         }
         self.check_sender(from, out);
@@ -42,10 +43,6 @@ impl Ring {
         // A test of a route is expected to fail.
         if matches!(call.purpose, Purpose::Detour) {
             return;
-        }
-        // A lookup may have been lost at a third node.
-        if !matches!(call.purpose, Purpose::Lookup(_)) {
-            self.losses.on_timeout(call.peer.id, self.now);
         }
         self.count_timeout(&call.peer, call.sent_at, out);
         self.look_for_detour(&call.peer, out);

@@ -47,6 +47,10 @@ impl Ring {
 
     /// Passes on another node's message. This node may need a detour of its own for that.
     pub(super) fn relay(&self, mut message: Message, out: &mut Outbox<Self>) {
+        // An unreliable detour would keep a node in the ring that the others can rarely reach.
+        if self.is_aside() {
+            return;
+        }
         let relay = self.detours.relay_to(message.to.id);
         let relay =
             relay.filter(|next| **next != message.from && message.relays.len() < RELAYS_LIMIT);

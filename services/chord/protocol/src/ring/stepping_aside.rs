@@ -1,6 +1,6 @@
 //! Without this file, a slow node is worse than a dead one. It responds just often enough to keep
 //! its ids, but too late to renew its lease, so nobody serves its keys. A node with lossy links
-//! does the same damage (`lossy_links.rs`), and so does one that crashes soon after every start.
+//! does the same damage, and so does one that crashes soon after every start.
 //!
 //! Such a node therefore steps aside: it reports that it is not a member, so its neighbors close
 //! the ring and its successor takes over its keys. It still votes, because an old group may need it
@@ -35,8 +35,10 @@ pub(super) struct State {
     substitutes: BTreeSet<Id>,
     /// The number of peers whose links are much faster than this node's.
     faster_peers: usize,
-    /// The node's links count as bad until this time.
-    bad_links_until: Duration,
+    /// The peers whose links have been measured recently.
+    measured_peers: BTreeSet<Id>,
+    /// When a member last named each node as a successor, within [`RECOVERY_PERIOD`].
+    reported_members: BTreeMap<Id, Duration>,
     /// The round trip to each slow peer.
     slow_peers: BTreeMap<Id, Duration>,
 }
@@ -56,6 +58,8 @@ impl State {
 
     pub(super) fn set_links(&mut self, report: &LinkReport) {
         self.faster_peers = report.closer.len();
+        let measured = report.round_trips.keys().chain(&report.closer);
+        self.measured_peers = measured.map(|node| (*node).into()).collect();
         let slow = report.round_trips.iter().filter(|(node, _)| report.slow.contains(node));
         self.slow_peers = slow.map(|(node, round_trip)| ((*node).into(), *round_trip)).collect();
     }
@@ -76,7 +80,7 @@ impl Ring {
         if !self.config.additions.replication || !self.has_joined() {
             return;
         }
-        let has_bad_links = self.has_bad_links();
+        let has_bad_links = self.config.replicas <= self.faster_nodes();
         let is_crashing = self.is_in_crash_loop(out);
         let handicap = is_crashing.then_some(Handicap::CrashLoop);
         let handicap = handicap.or(has_bad_links.then_some(Handicap::BadLinks));
@@ -84,26 +88,25 @@ impl Ring {
             self.aside.handicap = handicap;
             out.notify(Upcall::Event(handicap.map_or(Event::Returned, Event::SteppedAside)));
         }
-        // Idle links lose no messages, and the host closes them, so they would seem to be healthy.
-        for peer in if has_bad_links { self.successors.clone() } else { Vec::new() } {
-            self.ping(&peer, out);
+    }
+
+    /// The host closes idle links, and a node with bad links would then seem to be healthy.
+    pub(super) fn keep_bad_links_open(&mut self, out: &mut Outbox<Self>) {
+        if self.aside.handicap == Some(Handicap::BadLinks) {
+            for peer in self.successors.clone() {
+                self.ping(&peer, out);
+            }
         }
     }
 
-    fn has_bad_links(&mut self) -> bool {
-        let better_nodes = self.faster_nodes().max(self.more_reliable_nodes());
-        if self.config.replicas <= better_nodes {
-            self.aside.bad_links_until = self.now + RECOVERY_PERIOD;
-        }
-        self.now < self.aside.bad_links_until
-    }
-
-    /// Only direct links are measured. If those are slow, the nodes behind detours count too.
+    /// A slow node may be unable to reach some members at all. They count too, because a peer does
+    /// reach them.
     fn faster_nodes(&self) -> usize {
-        let has_detour = |peer: &&Peer| self.detours.relay_to(peer.id).is_some();
+        let State { measured_peers, reported_members, .. } = &self.aside;
+        let is_unmeasured = |id: &&Id| **id != self.config.me.id && !measured_peers.contains(id);
         match self.aside.faster_peers {
             0 => 0,
-            direct => direct + self.successors.iter().filter(has_detour).count(),
+            measured => measured + reported_members.keys().filter(is_unmeasured).count(),
         }
     }
 
@@ -123,7 +126,12 @@ impl Ring {
     pub(super) fn note_absence(&mut self, from: &Peer, info: &NodeInfo, out: &mut Outbox<Self>) {
         if info.is_aside {
             self.aside.substitutes.remove(&from.id);
+            self.aside.reported_members.remove(&from.id);
             self.remove_peer(from, &info.successors, out);
+        } else if info.member {
+            let reported = &mut self.aside.reported_members;
+            reported.retain(|_, at| self.now < *at + RECOVERY_PERIOD);
+            reported.extend(info.successors.iter().map(|peer| (peer.id, self.now)));
         }
     }
 

@@ -155,7 +155,6 @@ fn info(predecessor: u64, successors: &[u64]) -> NodeInfo {
         successors,
         has_space: true,
         is_aside: false,
-        is_lossy: false,
     }
 }
 

@@ -242,7 +242,6 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
         successors,
         has_space: true,
         is_aside: false,
-        is_lossy: false,
     }
 }
 

@@ -1,20 +1,26 @@
-//! Estimates two things about one link: how long it is, and whether messages are queued on it.
+//! Estimates three things about one link: how long it is, how steady it is, and whether messages
+//! are queued on it.
 //!
-//! The round trip comes from pings, which bypass the queue. The queue shows in the timestamps of
-//! messages: a message that took longer than a ping has waited for the difference. Both delays
-//! include the same unknown offset between the two clocks, so the clocks don't need to agree
-//! (as in LEDBAT: RFC 6817, section 2.4).
+//! The round trip comes from pings, which bypass the queue. Their pongs should arrive as regularly
+//! as the pings were sent, and a gap between two pongs is a *lapse*. A lost ping causes one, and so
+//! does a pause of either node.
+//!
+//! The queue shows in the timestamps of messages: a message that took longer than a ping has waited
+//! for the difference. Both delays include the same unknown offset between the two clocks, so the
+//! clocks don't need to agree (as in LEDBAT: RFC 6817, section 2.4).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{HINT_INTERVAL, PING_INTERVAL};
+use super::HINT_INTERVAL;
 
 /// The round trip is the median of this many samples, so that one late pong doesn't change it.
 const SAMPLES: usize = 3;
 /// A peer is silent after this many pings without a pong. Counting pings rather than time keeps a
 /// node that was paused from blaming its peers.
 const MISSED_LIMIT: u32 = 4;
+/// More lapses make no difference, so that no node stands out when all links are bad.
+const LAPSES_LIMIT: u32 = 4;
 /// The default timeouts already allow for a shorter wait in a queue.
 const NOTABLE_WAIT: Duration = Duration::from_millis(50);
 /// A full link drops packets, and TCP delivers nothing until it has sent them again. So a transfer
@@ -26,9 +32,13 @@ const STALL_LIMIT: Duration = Duration::from_secs(1);
 pub(super) struct Estimator {
     /// The latest round trips, each with the time at which it was measured.
     samples: VecDeque<(Duration, Duration)>,
+    /// One bit for each of the last 16 samples, which is set if that sample ended a lapse.
+    lapses: u16,
     missed_pings: u32,
     /// The figure in the peer's last ping.
     majority_round_trip: Option<Duration>,
+    /// How many pings were sent since that one arrived.
+    pings_since_figure: u32,
     /// The [`transit`] of the last ping.
     ping_transit: Option<i128>,
     /// The [`transit`] of a message that doesn't wait in a queue.
@@ -49,16 +59,28 @@ impl Estimator {
         sorted.get(sorted.len().saturating_sub(1) / 2).copied()
     }
 
+    /// Returns `None` if the peer has no majority, or its pings have stopped.
     pub(super) fn majority_round_trip(&self) -> Option<Duration> {
-        self.majority_round_trip
+        self.majority_round_trip.filter(|_| self.pings_since_figure < self.missed_limit())
     }
 
     pub(super) fn missed_pings(&self) -> u32 {
         self.missed_pings
     }
 
+    /// The number of recent lapses after the first. One pause or partition, however long, doesn't
+    /// mean that there will be another.
+    pub(super) fn repeated_lapses(&self) -> u32 {
+        self.lapses.count_ones().saturating_sub(1).min(LAPSES_LIMIT)
+    }
+
     pub(super) fn responds(&self) -> bool {
-        !self.samples.is_empty() && self.missed_pings < MISSED_LIMIT
+        !self.samples.is_empty() && self.missed_pings < self.missed_limit()
+    }
+
+    /// A peer that often misses pings must miss more of them to count as silent.
+    fn missed_limit(&self) -> u32 {
+        MISSED_LIMIT * (1 + self.repeated_lapses())
     }
 
     /// Whether messages are queued in either direction, and still making progress.
@@ -68,26 +90,31 @@ impl Estimator {
 
     pub(super) fn on_ping_sent(&mut self) {
         self.missed_pings = self.missed_pings.saturating_add(1);
+        self.pings_since_figure = self.pings_since_figure.saturating_add(1);
     }
 
     pub(super) fn on_ping(&mut self, now: Duration, sent_at: Duration, majority: Option<Duration>) {
         self.majority_round_trip = majority;
+        self.pings_since_figure = 0;
         // One late ping must not hide a queue, so the faster of the last two counts.
         let transit = transit(now, sent_at);
         self.base_transit = Some(self.ping_transit.map_or(transit, |last| last.min(transit)));
         self.ping_transit = Some(transit);
     }
 
-    pub(super) fn on_pong(&mut self, now: Duration, sent_at: Duration) {
+    /// `interval` is the time between two pings.
+    pub(super) fn on_pong(&mut self, now: Duration, sent_at: Duration, interval: Duration) {
         self.missed_pings = 0;
         let round_trip = now.saturating_sub(sent_at);
-        // After a pause or a partition, many late pongs arrive at once. They say nothing about the
-        // length of the link, so they make one sample.
-        if let Some((at, last)) = self.samples.back_mut()
-            && now < *at + PING_INTERVAL / 2
-        {
-            *last = round_trip.min(*last);
-            return;
+        if let Some((at, last)) = self.samples.back_mut() {
+            // After a pause or a partition, many late pongs arrive at once. They say nothing about
+            // the length of the link, so they make one sample.
+            if now < *at + interval / 2 {
+                *last = round_trip.min(*last);
+                return;
+            }
+            let is_lapse = *at + interval * 7 / 4 < now;
+            self.lapses = self.lapses << 1 | u16::from(is_lapse);
         }
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();

@@ -81,7 +81,7 @@ fn everyone_waits_when_everyone_is_far_away() {
 #[test]
 fn node_that_is_far_from_everyone_knows_that_it_is_slow() {
     let mut node = Node::new(2, Duration::ZERO);
-    assert_eq!(node.run(6, &[Some((400, 1)), Some((400, 300))]), (1_400, vec![]));
+    assert_eq!(node.run(6, &[Some((400, 1)), Some((400, 350))]), (1_400, vec![]));
     assert_eq!(node.monitor.report().closer, [NodeId(2)].into());
 }
 
@@ -99,6 +99,35 @@ fn slow_peer_returns_only_after_it_has_been_fast_for_a_while() {
     assert_eq!(node.run(2, &[NEAR, FAR]).1, [3]);
     assert_eq!(node.run(8, &[NEAR, NEAR]).1, [3]);
     assert!(node.run(4, &[NEAR, NEAR]).1.is_empty());
+}
+
+#[test]
+fn slow_node_stays_out_as_long_as_its_peers_keep_it_out_unless_they_need_it() {
+    let distant = Some((400, 1));
+    for (later, seconds_out) in [([NEAR, NEAR], 11), ([FAR, None], 2)] {
+        let mut node = Node::new(2, Duration::ZERO);
+        node.run(6, &[distant, distant]);
+        let is_out = |_: &u64| {
+            let is_out = !node.monitor.report().closer.is_empty();
+            node.run(1, &later);
+            is_out
+        };
+        assert_eq!((1..20).take_while(is_out).last(), Some(seconds_out), "{later:?}");
+    }
+}
+
+#[test]
+fn repeated_lapses_make_a_node_slow_but_one_long_lapse_does_not() {
+    for (lapses, seconds, is_slow) in [(1, 30, false), (6, 2, true)] {
+        let mut node = Node::new(2, Duration::ZERO);
+        node.run(2, &[NEAR, NEAR]);
+        for _ in 0..lapses {
+            node.run(seconds, &[None, None]);
+            node.run(1, &[NEAR, NEAR]);
+        }
+        let (margin, _) = node.run(5, &[NEAR, NEAR]);
+        assert_eq!((margin, !node.monitor.report().closer.is_empty()), (0, is_slow));
+    }
 }
 
 #[test]

@@ -114,10 +114,8 @@ impl<P: Protocol> Simulator<P> {
         self.latencies.values().copied().chain(slowdowns).max()
     }
 
-    /// Whether a node is running and slow, and no messages are lost anywhere.
-    pub(crate) fn is_only_slow(&self, node: NodeId) -> bool {
-        let is_running = self.is_up(node) && !self.is_paused(node);
-        is_running && !self.loses_messages() && self.slowdowns.contains_key(&node)
+    pub(crate) fn is_slowed_down(&self, node: NodeId) -> bool {
+        self.slowdowns.contains_key(&node)
     }
 
     /// Whether some link is partitioned, or belongs to a node that loses messages.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use protocol::{NodeId, RequestId};
 
-use super::{Run, Stop};
+use super::{Loop, Run, Stop};
 use crate::cluster::CrashPoint;
 use crate::recorder::timer_name;
 use crate::script::{Action, MessageAction, Messages, NodeAction};
@@ -63,8 +63,13 @@ impl<M: Model> Run<M> {
                 format!("The network now loses {percent}% of the messages to and from {name}")
             }
             Action::CrashLoop(name, time) => {
-                self.crash_loops.insert(self.node(name)?, (self.now() + *time, *time));
+                self.loops.insert(self.node(name)?, (self.now() + *time, Loop::Crash(*time)));
                 format!("{name} will be killed and started in turn, every {time:?}")
+            }
+            &Action::Stutter(name, paused, running) => {
+                self.loops
+                    .insert(self.node(name)?, (self.now(), Loop::Stutter { paused, running }));
+                format!("{name} will be paused for {paused:?} and run for {running:?} in turn")
             }
             Action::Add(name) => self.add(*name)?,
             Action::Remove(name) => self.remove(name)?,

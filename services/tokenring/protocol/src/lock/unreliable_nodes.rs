@@ -1,6 +1,6 @@
-//! Prevents the idle token from getting stuck at a node that works only in part. A node that loses
-//! half of its messages, keeps crashing, or reaches its neighbor but no majority still responds
-//! often enough to get the token. All clients may then wait for two token timeouts, on every lap.
+//! Prevents the idle token from getting stuck at a node that works only in part. A node that keeps
+//! crashing, or reaches its neighbor but no majority, still responds often enough to get the token,
+//! and its links look fast. All clients may then wait for two token timeouts, on every lap.
 //!
 //! An idle token has no need to visit any node, so it visits only the reliable ones. A node that
 //! requests the token still gets it, so no client starves.
