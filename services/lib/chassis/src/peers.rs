@@ -6,7 +6,7 @@
 //!   the link, no matter which one opened it.
 //! - Messages arrive in order and at most once while a link lasts. When the link breaks or the
 //!   other node stops, the messages in flight are lost, and the protocol receives
-//!   [`protocol::Input::Unreachable`].
+//!   [`protocol::Input::Unreachable`]. It does so too if a message doesn't fit in the link's queue.
 //! - Except in textbook mode, the protocol receives the hints of a [link monitor](protocol::links).
 //! - An unreachable node is retried with exponential backoff, but only while there are messages
 //!   for it or it is one of the protocol's members.
@@ -108,6 +108,7 @@ const LINKS_LIMIT: usize = 1024;
 // On a busy machine, tests need more time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 5 });
+const LOSS_INTERVAL: Duration = Duration::from_millis(100);
 /// How often links without messages are closed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
@@ -222,6 +223,8 @@ struct Shared {
     hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
     streams: watch::Sender<Streams>,
+    /// The peers for which a message was dropped, until the protocol is told.
+    losses: watch::Sender<BTreeSet<NodeId>>,
     /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
 }
@@ -305,6 +308,7 @@ impl Links {
             hooks,
             links: Mutex::default(),
             streams: watch::Sender::default(),
+            losses: watch::Sender::default(),
             rejected: watch::Sender::default(),
         }))
     }
@@ -331,6 +335,7 @@ impl Links {
                 }
                 () = links.close_idle_links() => (),
                 () = links.run_monitor() => (),
+                () = links.report_losses() => (),
                 () = links.check_periodically() => (),
             }
         });
@@ -465,6 +470,17 @@ impl Links {
         self.links().values_mut().for_each(PeerLink::stop);
         let mut streams = self.0.streams.subscribe();
         let _ = timeout(CLOSE_TIMEOUT, streams.wait_for(|streams| streams.open == 0)).await;
+    }
+
+    async fn report_losses(&self) {
+        let mut losses = self.0.losses.subscribe();
+        while losses.wait_for(|peers| !peers.is_empty()).await.is_ok() {
+            for peer in self.0.losses.send_replace(BTreeSet::new()) {
+                self.0.inbox.put_unreachable(peer).await;
+            }
+            // The protocol may react by sending another message that is dropped.
+            tokio::time::sleep(LOSS_INTERVAL).await;
+        }
     }
 
     async fn close_idle_links(&self) {

@@ -366,12 +366,15 @@ async fn rejection_of(
 }
 
 #[tokio::test]
-async fn pings_are_answered_while_messages_are_stuck() {
-    let (one, _other) = pair(&String::new(), &String::new()).await;
+async fn full_link_reports_its_losses_and_still_answers_pings() {
+    let (mut one, _other) = pair(&String::new(), &String::new()).await;
     // Nobody reads the other node's inbox, so its data connection fills up and stays full.
     while one.send(2, &"x".repeat(4_000)) {
         tokio::task::yield_now().await;
     }
+    let links = one.peers.clone();
+    tokio::spawn(async move { links.report_losses().await });
+    assert!(one.next().await == Event::Unreachable(2));
     let missed_pings = || one.peers.0.monitor.lock().missed_pings(NodeId(2));
     one.peers.update_monitor(|monitor, now| monitor.ping(now, NodeId(2)));
     let pong = async {

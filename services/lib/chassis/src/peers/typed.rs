@@ -78,12 +78,14 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
     }
 
     /// Sends a message, and opens a link if there is none. Returns false if the message is lost
-    /// already: the node is unknown, its queue is full, or the message is too long.
+    /// already: the node is unknown, its queue is full, or the message is too long. The protocol
+    /// then receives [`Input::Unreachable`].
     pub fn send(&self, to: NodeId, message: &P::Message, spans: &HopSpans) -> bool {
         let encoded = codec::encode(message);
         let is_queued = encoded.is_some_and(|message| self.send_encoded(to, message, spans));
         if !is_queued {
             spans.fail();
+            self.0.losses.send_modify(|peers| _ = peers.insert(to));
         }
         is_queued
     }
