@@ -84,7 +84,7 @@ pub struct Visit {
 pub struct Missing {
     /// The process.
     pub process: String,
-    /// `unreachable`, `timed_out`, `busy` or `visited`; `not in the result` in the compat protocol.
+    /// `unreachable`, `timed_out` or `visited`; `not in the result` in the compat protocol.
     pub reason: String,
     /// The part of the payload that was not processed as a result.
     pub part: Option<Part>,

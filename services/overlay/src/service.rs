@@ -156,9 +156,6 @@ impl Service {
             Err(status) => {
                 let reason = status.message();
                 log_limited!(INFO, "failed requests", "could not answer a request: {reason}");
-                if status.code() == Code::DeadlineExceeded {
-                    self.trace_queue(arrived, arrived.elapsed().unwrap_or_default());
-                }
                 self.delay_rejection(status).await;
             }
         }

@@ -35,7 +35,7 @@ const ROUTE: Invariant = Invariant::new(
 const ONLY_FAULTY: Invariant = Invariant::new(
     "Only Faulty Missing",
     "A neighbor is unreachable only if it has gone silent, lost its link or said it is leaving. \
-     A slow or long link is no fault, and once the faults end, results are complete.",
+     A slow link or a burst is no fault, and once the faults end, results are complete.",
 );
 const NOT_HELD_UP: Invariant = Invariant::new(
     "Small Requests Get Through",
@@ -49,6 +49,9 @@ const LIMITS: Invariant = Invariant::new(
     "Bounded Load",
     "A process obeys its limits, queues or rejects only at a limit, and holds no request forever.",
 );
+
+/// Hundreds of smaller payloads fit in a process's memory.
+const LARGE_BYTES: usize = 1_000_000;
 
 pub(crate) const ALL: &[Invariant] =
     &[DEADLINE, NOTHING_SILENT, CORRECT_RESULT, ROUTE, ONLY_FAULTY, NOT_HELD_UP, RECOVERY, LIMITS];
@@ -76,6 +79,8 @@ struct Process {
     timers: BTreeMap<RequestId, Duration>,
     /// The arrival and the timeout of the waiting job with the earliest deadline.
     most_urgent: Option<(Duration, Duration)>,
+    /// The last job that it has admitted.
+    last_admitted: Option<RequestId>,
     /// When it last received a message from each neighbor.
     heard: BTreeMap<NodeId, Duration>,
     /// Until when each neighbor was down or leaving; `Duration::MAX` while it is.
@@ -111,7 +116,9 @@ impl Checker {
         let process = self.processes.entry(step.node).or_default();
         process.check_deadline(step)?;
         process.check_neighbors(step, self.failure_timeout)?;
-        check_limits(step)
+        check_limits(step, process.last_admitted)?;
+        process.last_admitted = process.last_admitted.max(step.protocol.jobs.keys().max().copied());
+        Ok(())
     }
 
     /// Checks what the clients receive.
@@ -254,7 +261,7 @@ fn check_expectations(node: NodeId, job: &Job, report: &Report) -> Result<(), Vi
     let is_healthy = |process| job.faulty.as_ref().is_some_and(|faulty| !faulty.contains(&process));
     for missing in &report.missing {
         require!(
-            !is_healthy(missing.process),
+            !is_healthy(missing.process) && missing.reason != Reason::Busy,
             ONLY_FAULTY,
             "{} reports {} as missing ({}), although that process has no fault",
             name(node),
@@ -283,23 +290,25 @@ fn reports_fault(trigger: &Trigger<Node>, peer: NodeId) -> bool {
     )
 }
 
-fn check_limits(step: &Transition<'_, Node>) -> Result<(), Violation> {
+fn check_limits(
+    step: &Transition<'_, Node>,
+    last_admitted: Option<RequestId>,
+) -> Result<(), Violation> {
     let View { id, active, active_limit, queued, queue_limit, .. } = step.protocol.view();
-    let is_busy = active == active_limit;
+    // Large payloads also wait for memory, which the random test `burst` covers.
+    let is_large = |(job, _): &(Job, Duration)| LARGE_BYTES < job.task.part.bytes.len();
+    let is_busy = active == active_limit || step.protocol.jobs.values().any(is_large);
     require!(
         active <= active_limit && queued <= queue_limit && (queued == 0 || is_busy),
         LIMITS,
         "{id} has {active} of {active_limit} active and {queued} of {queue_limit} queued requests"
     );
-    let rejects = step.effects.iter().any(|effect| {
-        matches!(
-            effect,
-            Effect::Notify(Notification::Rejected(..))
-                | Effect::Send(_, Message::Response { outcome: Err(Reason::Busy), .. })
-        )
+    let rejects_at_once = step.effects.iter().any(|effect| {
+        let Effect::Notify(Notification::Rejected(job, _)) = effect else { return false };
+        last_admitted < Some(*job)
     });
-    let is_full = is_busy && queued == queue_limit;
-    require!(!rejects || is_full, LIMITS, "{id} rejects a request although it has room");
+    let is_full = is_busy && (queued == queue_limit || step.protocol.jobs.values().any(is_large));
+    require!(!rejects_at_once || is_full, LIMITS, "{id} rejects a request although it has room");
     Ok(())
 }
 

@@ -73,6 +73,20 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
         generate: requests_on_slow_links,
         covers: &[("complete", 10), ("incomplete", 10)],
     },
+    RandomTest {
+        name: "burst",
+        seeds: 20,
+        setup: |random| {
+            let megabits = [10, 100, 1_000].choose(random).expect("the list is not empty");
+            format!(
+                "latency={} reorder=0 bandwidth={megabits} heartbeat=500 failure_timeout=2000 \
+                 active_limit=100 queue_limit=200",
+                random.random_range(1..=40)
+            )
+        },
+        generate: burst,
+        covers: &[("complete", 10), ("rejected", 10)],
+    },
 ];
 
 /// Sends plain requests to the leader and injects only partitions, to keep counterexamples simple.
@@ -122,6 +136,16 @@ fn requests_on_slow_links(test: &mut Test) -> Result<(), Stop> {
         test.run_for(wait)?;
     }
     test.run_for(Duration::from_secs(2))
+}
+
+/// More large requests than the links can carry in time. Any one of them alone would complete.
+fn burst(test: &mut Test) -> Result<(), Stop> {
+    for _ in 0..test.random().random_range(10..=60) {
+        let bytes = test.random().random_range(BYTES_LIMIT / 2..=BYTES_LIMIT);
+        test.request(LEADER, &format!("process bytes={bytes} timeout=10000ms faulty=none"))?;
+    }
+    test.run_for(Duration::from_secs(11))?;
+    test.recover()
 }
 
 /// Low limits, and workers that are sometimes slow.

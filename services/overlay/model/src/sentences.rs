@@ -257,12 +257,14 @@ fn actions(step: &Step<'_>) -> Vec<String> {
         let outcome = outcome.as_ref().map_or_else(|why| format!("“{}”", reason(*why)), result);
         Some(format!("responds to {} with {outcome}", name(to)))
     });
-    actions.extend(responses.chain(step.notifications().filter_map(describe_outcome)));
+    let is_new = matches!(step.trigger, Trigger::Request(_));
+    let outcomes = step.notifications().filter_map(|outcome| describe_outcome(outcome, is_new));
+    actions.extend(responses.chain(outcomes));
     if before.queued < after.queued {
         actions.push(format!("queues it at position {}", after.queued));
     } else if after.queued < before.queued
         && after.active == after.active_limit
-        && after.totals.expired == before.totals.expired
+        && after.totals.rejected == before.totals.rejected
     {
         actions.push("advances its queue".to_owned());
     }
@@ -303,15 +305,19 @@ fn describe_event(notification: &Notification) -> Option<String> {
     }
 }
 
-fn describe_outcome(notification: &Notification) -> Option<String> {
+/// `is_new` tells whether the step has received a client's request.
+fn describe_outcome(notification: &Notification, is_new: bool) -> Option<String> {
     match notification {
         Notification::Completed(_, report) => {
             Some(format!("responds to its client with {}", result(report)))
         }
+        Notification::Rejected(..) if !is_new => {
+            Some("rejects a client's request for lack of capacity".to_owned())
+        }
         Notification::Rejected(_, delay) => {
             Some(format!("rejects it: the client may retry after {} ms", delay.as_millis()))
         }
-        Notification::Expired(_) => Some("reports a timeout to a queued client".to_owned()),
+        Notification::Expired(_) => Some("reports that no time is left".to_owned()),
         Notification::Work(_, operation, part) => {
             let verb = if *operation == Operation::Digest { "hashing" } else { "counting" };
             Some(format!("starts {verb} {}", labels::part(part)))

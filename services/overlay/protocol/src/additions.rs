@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `splitting.rs` | the workers have no work to share |
 //! | `reports.rs` | a client cannot tell a partial result from a complete one |
-//! | `overload.rs` | large requests exhaust the leader's memory, and clients retry too early |
+//! | `overload.rs` | a burst exhausts the leader's memory, or gets partial results |
 
 mod cancellation;
 mod deadlines;

@@ -34,6 +34,8 @@ pub(crate) struct ActiveRequest {
     pub(crate) operation: Operation,
     pub(crate) arrived: Duration,
     pub(crate) started: Duration,
+    /// The size of its payload, unless that is small.
+    pub(crate) large_bytes: usize,
     pub(crate) subrequests: Vec<Subrequest>,
     /// Whether this process is still working on its own part.
     pub(crate) is_working: bool,
@@ -69,7 +71,7 @@ impl Overlay {
             // The request has gone around a loop. Serving it would send it around again.
             let report = self.report_loop(&request.task);
             self.respond(request.caller, Ok(report), out);
-        } else if self.active.len() < self.config.active_limit {
+        } else if self.has_free_slot() && self.has_memory_for(&request, &self.queue) {
             self.after_admission(&request, out);
             self.start(request, out);
         } else if self.queue_has_room(&request) {
@@ -85,11 +87,16 @@ impl Overlay {
 
     /// Starts queued requests, oldest first, while there are free slots.
     pub(crate) fn start_queued(&mut self, out: &mut Outbox<Self>) {
-        while self.active.len() < self.config.active_limit {
+        while self.has_free_slot() {
             self.before_dequeuing(out);
-            let Some(request) = self.queue.pop_front() else { break };
+            let Some(next) = self.next_in_queue() else { break };
+            let request = self.queue.remove(next).expect("the request is in the queue");
             self.start(request, out);
         }
+    }
+
+    pub(crate) fn has_free_slot(&self) -> bool {
+        self.active.len() < self.config.active_limit
     }
 
     /// A worker has nobody to wait for. Any other process forwards the request.
@@ -99,6 +106,7 @@ impl Overlay {
             operation: request.task.operation,
             arrived: request.arrived,
             started: self.now,
+            large_bytes: 0,
             subrequests: Vec::new(),
             is_working: false,
             report: Report::default(),

@@ -7,11 +7,11 @@
 //! With all [`Additions`]:
 //!
 //! - A request ends exactly once, within its timeout: it completes, is rejected or expires.
-//! - A process has at most `active_limit` active requests. A leader queues up to `queue_limit` more
-//!   in order of arrival, with at most 256 MiB of payloads in total. Further requests are rejected
-//!   immediately.
+//! - A process has at most `active_limit` active requests, with at most 32 MiB of large payloads. A
+//!   leader queues up to `queue_limit` more, with at most 128 MiB. Further requests are rejected
+//!   immediately, and so is a request that fails later for lack of capacity.
 //! - A request never visits a process twice.
-//! - A failed, slow or busy neighbor affects only its own contribution, and is named as missing.
+//! - A failed or slow neighbor affects only its own contribution, and is named as missing.
 //!   That neighbor receives requests again as soon as heartbeats work in both directions.
 //! - A slow or long link is not a failure. From 10 Mbit/s and up to a round trip of 200 ms, a large
 //!   request delays a small one by at most a second.
@@ -103,9 +103,9 @@ pub enum Request {
 pub enum Notification {
     /// The result of a request.
     Completed(RequestId, Report),
-    /// The request was rejected because of a limit. Retry after this time.
+    /// The request was rejected for lack of capacity. Retry after this time.
     Rejected(RequestId, Duration),
-    /// The request expired before any work was done.
+    /// The request had no time left when it arrived.
     Expired(RequestId),
     /// Process this part, and return the result with [`Request::WorkDone`].
     Work(RequestId, Operation, Part),
@@ -149,6 +149,8 @@ pub struct Overlay {
     neighbors: BTreeMap<NodeId, Neighbor>,
     queue: VecDeque<NewRequest>,
     active: BTreeMap<RequestId, ActiveRequest>,
+    /// The size of the active requests' large payloads.
+    active_bytes: usize,
     /// The request of each caller, to detect duplicates and to find cancelled requests.
     callers: BTreeMap<Caller, RequestId>,
     /// The active request that each unanswered subrequest belongs to.
@@ -161,6 +163,8 @@ pub struct Overlay {
     is_leaving: bool,
     /// Whether the queue has been full and is still more than half full.
     was_full: bool,
+    /// When this process last had more work than it can be sure to finish in time.
+    overloaded_at: Option<Duration>,
     totals: Totals,
     now: Duration,
 }
@@ -199,6 +203,7 @@ impl Protocol for Overlay {
             Input::Request(Request::WorkDone(id, result)) => self.on_work_done(id, result, out),
         }
         self.start_queued(out);
+        self.note_load();
         self.report_full_queue(out);
         self.assert_invariants();
     }
@@ -258,6 +263,7 @@ impl Overlay {
             neighbors,
             queue: VecDeque::new(),
             active: BTreeMap::new(),
+            active_bytes: 0,
             callers: BTreeMap::new(),
             subrequest_owners: BTreeMap::new(),
             last_request_id: random.random(),
@@ -265,6 +271,7 @@ impl Overlay {
             skipped: Vec::new(),
             is_leaving: false,
             was_full: false,
+            overloaded_at: None,
             totals: Totals::default(),
             now: Duration::ZERO,
         }
@@ -339,6 +346,8 @@ impl Overlay {
 
     /// Counts a request's outcome, and sends it to a neighbor or to a local client.
     fn respond(&mut self, to: Caller, outcome: Result<Report, Reason>, out: &mut Outbox<Self>) {
+        let is_overload = outcome.as_ref().is_ok_and(|report| self.lacks_capacity(report));
+        let outcome = if is_overload { Err(Reason::Busy) } else { outcome };
         self.totals.count(&outcome);
         match (to, outcome) {
             (Caller::Peer(peer, request_id), outcome) => {
@@ -392,10 +401,11 @@ impl Overlay {
         assert!(active <= self.config.active_limit, "active requests exceed the limit");
         assert!(queued <= self.queue_limit(), "queued requests exceed the limit");
         assert!(
-            queued == 0 || active == self.config.active_limit,
-            "requests are queued only at the limit"
+            !self.has_free_slot() || self.next_in_queue().is_none(),
+            "requests are queued only at a limit"
         );
         assert_eq!(self.callers.len(), active + queued, "each request has a caller");
+        assert!(active > 0 || self.active_bytes == 0, "a request that ends frees its memory");
         assert!(
             active > 0 || self.subrequest_owners.is_empty(),
             "each subrequest belongs to a request"

@@ -73,12 +73,12 @@ impl Topology {
         if info.role == Role::Leader { Teams::BOTH } else { info.team.into() }
     }
 
-    /// Whether a process can serve a team: a leader serves all, a team leader its own and those of
-    /// its neighboring workers, and a worker its own.
+    /// Whether a process can serve a team: a leader serves those of its children, a team leader its
+    /// own and those of its neighboring workers, and a worker its own.
     pub fn serves(&self, id: NodeId, team: Team) -> bool {
         let info = self.process(id);
         match info.role {
-            Role::Leader => true,
+            Role::Leader => self.children(id, team.into()).next().is_some(),
             Role::TeamLeader => info.team == team || self.workers(id, team.into()).count() > 0,
             Role::Worker => info.team == team,
         }

@@ -39,9 +39,9 @@ pub struct View {
 pub struct Totals {
     /// Completed requests.
     pub completed: u64,
-    /// Requests rejected because of a limit.
+    /// Requests rejected for lack of capacity.
     pub rejected: u64,
-    /// Requests that expired in the queue.
+    /// Requests that arrived with no time left.
     pub expired: u64,
     /// Requests cancelled by their callers.
     pub cancelled: u64,

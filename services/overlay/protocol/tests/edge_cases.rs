@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use overlay_protocol::{
     Additions, Config, Event, Forwarded, Message, Notification, Operation, Overlay, PAYLOAD_LIMIT,
-    Part, ProcessInfo, Reason, Report, Request, Role, Task, Team, Teams, Timer, Topology,
-    WordCount,
+    Part, ProcessInfo, Report, Request, Role, Task, Team, Teams, Timer, Topology, WordCount,
 };
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::SeedableRng;
@@ -118,18 +117,16 @@ fn request_for_the_end_of_an_oversized_payload_is_ignored() {
 }
 
 #[test]
-fn payloads_that_wait_for_a_link_are_limited() {
+fn large_requests_wait_for_memory_and_small_ones_pass_them() {
     let mut leader = process(A, Topology::two_hosts());
-    let part = Part::whole(vec![0; PAYLOAD_LIMIT].into());
-    let first_response = (0..100).find_map(|id| {
-        let task = Task { part: part.clone(), ..task(Operation::Digest) };
-        let request = Request::Forward(RequestId(id), task, Vec::new());
-        step(&mut leader, Input::Request(request)).into_iter().find_map(|effect| {
-            let Effect::Notify(Notification::Completed(_, report)) = effect else { return None };
-            Some((id, report.missing.iter().map(|missing| missing.reason).collect()))
-        })
-    });
-    assert_eq!(first_response, Some((16, vec![Reason::Busy; 2])));
+    let large = Part::whole(vec![0; PAYLOAD_LIMIT].into());
+    let small = task(Operation::Process).part;
+    for (id, part) in (0..).zip(vec![large; 30].into_iter().chain([small])) {
+        let task = Task { part, ..task(Operation::Process) };
+        step(&mut leader, Input::Request(Request::Forward(RequestId(id), task, Vec::new())));
+    }
+    let view = leader.view();
+    assert_eq!((view.active, view.queued, view.totals.rejected), (4 + 1, 16, 10));
 }
 
 #[test]

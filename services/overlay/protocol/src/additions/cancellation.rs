@@ -39,6 +39,7 @@ impl Overlay {
         self.disarm_deadline(id, out);
         self.queue.retain(|request| request.id != id);
         let Some(active) = self.active.remove(&id) else { return };
+        self.release_memory(&active);
         for subrequest in active.unanswered() {
             self.subrequest_owners.remove(&subrequest.id);
             self.send_cancel(subrequest.peer, subrequest.id, out);

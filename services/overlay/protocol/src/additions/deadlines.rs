@@ -44,7 +44,7 @@ impl Overlay {
         }
     }
 
-    /// Handles a deadline: an active request returns its partial result, and a queued one fails.
+    /// Handles a deadline: an active request returns its partial result. A queued one is rejected.
     pub(crate) fn expire(&mut self, id: RequestId, out: &mut Outbox<Self>) {
         if let Some(active) = self.active.get(&id) {
             if active.is_working {
@@ -64,17 +64,17 @@ impl Overlay {
     /// paused.
     pub(super) fn reject_overdue(&mut self, out: &mut Outbox<Self>) {
         while self.config.additions.deadlines
-            && let Some(oldest) = self.queue.front()
-            && oldest.deadline() <= self.now
+            && let Some(next) = self.next_in_queue()
+            && self.queue[next].deadline() <= self.now
         {
-            self.disarm_deadline(oldest.id, out);
-            self.reject_queued(0, out);
+            self.disarm_deadline(self.queue[next].id, out);
+            self.reject_queued(next, out);
         }
     }
 
     fn reject_queued(&mut self, index: usize, out: &mut Outbox<Self>) {
         let request = self.queue.remove(index).expect("the request is in the queue");
         self.forget_caller(request.caller);
-        self.respond(request.caller, Err(Reason::TimedOut), out);
+        self.respond(request.caller, Err(Reason::Busy), out);
     }
 }

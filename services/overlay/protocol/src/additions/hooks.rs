@@ -17,11 +17,12 @@ impl Overlay {
     }
 
     pub(crate) fn after_start(
-        &self,
+        &mut self,
         request: &NewRequest,
         active: &mut ActiveRequest,
         out: &mut Outbox<Self>,
     ) {
+        self.reserve_memory(request, active);
         self.begin_visit(request, active);
         self.begin_work(request, active, out);
     }
@@ -36,7 +37,6 @@ impl Overlay {
         self.skip_unavailable(targets, report);
         self.add_detours(request, targets, report);
         self.split(request, targets, report);
-        self.skip_congested(targets, report);
         self.note_skipped(request, report);
         self.pass_on_deadline(request, targets);
     }
@@ -58,6 +58,7 @@ impl Overlay {
     ) {
         self.disarm_deadline(id, out);
         self.forget_caller(active.caller);
+        self.release_memory(active);
         self.end_visit(active);
     }
 }

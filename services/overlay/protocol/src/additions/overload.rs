@@ -1,24 +1,82 @@
-//! The spec limits only the number of queued requests. Two hundred large ones would exhaust the
-//! leader's memory, and rejected clients that retry at once would slow down everyone else.
+//! The spec limits only the number of requests. A hundred large ones would exhaust the leader's
+//! memory and overflow its links. Other requests would then time out or find a child busy, and
+//! their clients would get partial results although no process has failed.
 //!
-//! The queue has a limit in bytes too, and a rejection says when to retry. The lesson `overload`
-//! shows a run.
+//! So a process limits the bytes of its active and its queued requests too. If a request still
+//! fails for lack of capacity, its client gets a rejection instead of a partial result, and is told
+//! when to retry. The lesson `overload` shows a run.
 
 use std::time::Duration;
 
 use protocol::Outbox;
 
-use crate::leader_queue::NewRequest;
-use crate::{Event, Notification, Overlay};
+use crate::leader_queue::{ActiveRequest, NewRequest};
+use crate::{Event, Notification, Overlay, PAYLOAD_LIMIT, Reason, Report};
 
 /// Rejecting a request costs half as much as serving it, so early retries would slow down other
 /// clients.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Limits the queued payloads, in bytes.
-const QUEUE_BYTES_LIMIT: usize = 256 << 20;
+const QUEUE_BYTES_LIMIT: usize = 128 << 20;
+/// Limits the large payloads of the active requests, in bytes. They fit in the queue of a link.
+const ACTIVE_BYTES_LIMIT: usize = 4 * PAYLOAD_LIMIT;
+/// A payload up to this size never waits for large ones, which may be crossing a slow link.
+const SMALL_BYTES: usize = 64 << 10;
+
+impl NewRequest {
+    /// How much it counts toward [`ACTIVE_BYTES_LIMIT`].
+    fn large_bytes(&self) -> usize {
+        Some(self.task.part.bytes.len()).filter(|bytes| SMALL_BYTES < *bytes).unwrap_or(0)
+    }
+}
 
 impl Overlay {
+    /// Whether there is room for the payload of a request that has these ahead of it. Large
+    /// requests start in order, or the largest ones might never get their turn.
+    pub(crate) fn has_memory_for<'a>(
+        &self,
+        request: &NewRequest,
+        ahead: impl IntoIterator<Item = &'a NewRequest>,
+    ) -> bool {
+        request.large_bytes() == 0
+            || ahead.into_iter().all(|other| other.large_bytes() == 0)
+                && self.active_bytes + request.large_bytes() <= ACTIVE_BYTES_LIMIT
+    }
+
+    /// The position of the oldest queued request that there is memory for.
+    pub(crate) fn next_in_queue(&self) -> Option<usize> {
+        (0..self.queue.len())
+            .find(|&index| self.has_memory_for(&self.queue[index], self.queue.range(..index)))
+    }
+
+    pub(super) fn reserve_memory(&mut self, request: &NewRequest, active: &mut ActiveRequest) {
+        active.large_bytes = request.large_bytes();
+        self.active_bytes += active.large_bytes;
+    }
+
+    pub(super) fn release_memory(&mut self, active: &ActiveRequest) {
+        self.active_bytes -= active.large_bytes;
+    }
+
+    /// Notes the time if requests are waiting, or if the active ones are more than the largest
+    /// single request. A timeout may then be the fault of the other requests.
+    pub(crate) fn note_load(&mut self) {
+        if !self.queue.is_empty() || PAYLOAD_LIMIT < self.active_bytes {
+            self.overloaded_at = Some(self.now);
+        }
+    }
+
+    /// Whether a result lacks a part because a process was busy, or because time ran out while this
+    /// process was overloaded.
+    pub(crate) fn lacks_capacity(&self, report: &Report) -> bool {
+        let took = report.visits.first().map_or(Duration::ZERO, |own| own.total);
+        let was_overloaded = self.overloaded_at.is_some_and(|at| self.now <= at + took);
+        report.missing.iter().any(|missing| {
+            missing.reason == Reason::Busy || missing.reason == Reason::TimedOut && was_overloaded
+        })
+    }
+
     pub(crate) fn queue_has_room(&self, request: &NewRequest) -> bool {
         let bytes = |request: &NewRequest| request.task.part.bytes.len();
         self.queue.len() < self.queue_limit()

@@ -16,13 +16,10 @@ use bytes::Bytes;
 use protocol::{NodeId, Outbox, RequestId};
 
 use super::window::{MIN_PIECE, Window};
-use crate::leader_queue::Target;
-use crate::{Forwarded, MAX_TIMEOUT, Message, Missing, Operation, Overlay, Reason, Report};
+use crate::{Forwarded, MAX_TIMEOUT, Message, Overlay};
 
 /// Limits the incomplete payloads from one neighbor, in bytes.
 const INCOMING_LIMIT: usize = 256 << 20;
-/// Limits the payloads that wait for the link to one neighbor, in bytes.
-const OUTGOING_LIMIT: u64 = 128 << 20;
 
 /// The payloads on their way to and from one neighbor.
 #[derive(Debug, Default)]
@@ -61,20 +58,6 @@ struct Incoming {
 
 // The sender.
 impl Overlay {
-    /// Names a child as busy if too many payloads are already waiting for its link.
-    pub(super) fn skip_congested(&self, targets: &mut Vec<Target>, report: &mut Report) {
-        let is_congested = |Target { peer, task }: &mut Target| {
-            let outgoing = self.neighbors[peer].transfers.outgoing.iter();
-            // A part keeps the client's whole payload in memory.
-            let waiting = outgoing.map(|transfer| transfer.request.task.part.total);
-            MIN_PIECE < task.part.bytes.len() && OUTGOING_LIMIT <= waiting.sum()
-        };
-        for Target { peer, task } in targets.extract_if(.., is_congested) {
-            let part = (task.operation != Operation::Process).then(|| task.part.range());
-            report.missing.push(Missing { process: peer, reason: Reason::Busy, part });
-        }
-    }
-
     /// Frees the payloads for a neighbor whose requests are about to fail.
     pub(super) fn abandon_transfers(&mut self, peer: NodeId) {
         self.neighbor(peer).transfers.outgoing.clear();
