@@ -17,6 +17,9 @@ x-nodes: &nodes >-
   overlay-e=${HOST_2}:${OVERLAY_E_PORT:-50055},
   overlay-f=${HOST_2}:${OVERLAY_F_PORT:-50056}
 
+# Both machines' consoles receive the spans of every process.
+x-spans: &spans { ENSEMBLE_SHARE_SPANS: "on" }
+
 x-build: &build { context: ., dockerfile: docker/Dockerfile }
 x-args: &args { PROGRAMS: "${IMAGE_PROGRAMS:-compile}" }
 
@@ -38,7 +41,7 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_1}:${OVERLAY_A_PORT:-50051}:${OVERLAY_A_PORT:-50051}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_A_PORT:-50051}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_A_PORT:-50051}" }
 
   overlay-b:
     profiles: [host-1]
@@ -47,7 +50,7 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_1}:${OVERLAY_B_PORT:-50052}:${OVERLAY_B_PORT:-50052}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_B_PORT:-50052}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_B_PORT:-50052}" }
 
   overlay-c:
     profiles: [host-2]
@@ -56,7 +59,7 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_2}:${OVERLAY_C_PORT:-50053}:${OVERLAY_C_PORT:-50053}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_C_PORT:-50053}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_C_PORT:-50053}" }
 
   overlay-d:
     profiles: [host-1]
@@ -65,7 +68,7 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_1}:${OVERLAY_D_PORT:-50054}:${OVERLAY_D_PORT:-50054}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_D_PORT:-50054}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_D_PORT:-50054}" }
     build: { <<: *build, args: { <<: *args, ROLE: overlay-worker } }
 
   overlay-e:
@@ -75,7 +78,7 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_2}:${OVERLAY_E_PORT:-50055}:${OVERLAY_E_PORT:-50055}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_E_PORT:-50055}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_E_PORT:-50055}" }
     build: { <<: *build, args: { <<: *args, ROLE: overlay-team-leader } }
 
   overlay-f:
@@ -85,4 +88,4 @@ services:
     network_mode: !reset null
     depends_on: !reset []
     ports: ["${HOST_2}:${OVERLAY_F_PORT:-50056}:${OVERLAY_F_PORT:-50056}"]
-    environment: { ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_F_PORT:-50056}" }
+    environment: { <<: *spans, ENSEMBLE_LISTEN: "0.0.0.0:${OVERLAY_F_PORT:-50056}" }

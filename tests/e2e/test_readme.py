@@ -271,6 +271,39 @@ def test_example_succeeds_on_one_machine(new_terminal, tag):
         terminal.run_block(block)
 
 
+def check_both_consoles_show_the_whole_trace(machines: list[str]) -> None:
+    session = console.Session(8080)
+
+    def is_whole(trace_id: str) -> bool:
+        spans = session.call(f"/traces/{trace_id}")["spans"]
+        spans = [span for span in spans if span["service"] != "console"]
+        # Each process serves one call. There are also five calls to neighbors, the leader's queue,
+        # and the work of three workers.
+        assert sorted(span["node"] for span in spans if span["kind"] == "server") == list("ABCDEF")
+        return len(spans) == 15
+
+    for sender in machines:
+        with link.inside(sender):
+            _, trace_id = session.run("overlay forward hello")
+        for viewer in machines:
+            with link.inside(viewer):
+                wait_until(f"{viewer} has the whole trace", functools.partial(is_whole, trace_id))
+
+
+def check_each_machine_breaks_only_its_own_processes(machines: list[str]) -> None:
+    session = console.Session(8080)
+    with link.inside(machines[0]):
+        accepting = [node["name"] for node in session.nodes().values() if node["faults_on"]]
+        assert accepting == list("ABD")
+        _, reason = session.request("/control", {"verb": "stop", "name": "overlay-e"})
+        assert "use the console on 10.0.0.2" in reason
+        session.call("/faults", {"node": "overlay/B", "fault": "partition", "peers": list("CEF")})
+        response, _ = session.run("overlay forward --team green hello")
+        assert [missing["process"] for missing in response["missing"]] == ["C"]
+        session.call("/faults", {"node": "overlay/B", "fault": "heal"})
+        wait_until("C is back", lambda: session.run("overlay forward hello")[0]["complete"])
+
+
 def test_commands_succeed_on_two_machines(machines, new_terminal):
     first, second, script, use = (block.commands.strip() for block in tagged("two-machines"))
     terminals = [new_terminal(name) for name in machines]
@@ -283,14 +316,23 @@ def test_commands_succeed_on_two_machines(machines, new_terminal):
     with terminals[0].foreground(first):
         with terminals[1].foreground(second):
             wait_until_connected()
+            for machine in machines:
+                with link.inside(machine):
+                    console.Session(8080).wait_until_serving(6)
+            check_both_consoles_show_the_whole_trace(machines)
+            check_each_machine_breaks_only_its_own_processes(machines)
             for terminal in terminals:
-                # The console listens on the loopback address of its own machine.
-                check = "from support.console import Session; Session(8080).wait_until_serving(6)"
-                terminal.run(f"PYTHONPATH={ROOT}/tests/e2e python3 -c '{check}'")
                 print(terminal.run(use))
         terminals[1].run(script)
         wait_until_connected()
         terminals[1].run("scripts/stop_all.sh")
+
+
+def test_start_script_uses_the_edited_file(new_terminal):
+    terminal = new_terminal()
+    [config] = terminal.directory.glob("services/*/two_hosts_config.json")
+    config.write_text(config.read_text().replace('["E"]', "[]"))
+    assert "the edge to F is one-sided" in terminal.run("! scripts/start_macos.sh")
 
 
 def test_errors_say_whether_the_other_machine_refused_or_was_silent(machines, new_terminal):

@@ -369,12 +369,7 @@ impl Queue {
                 now >= request.arrived + request_timeout + request.transfer_time
             });
         for id in expired.map(|(&id, _)| id).collect::<Vec<_>>() {
-            let reason = anyhow!(
-                "no worker for {:?} replied within BROKER_REQUEST_TIMEOUT_MS={}; check that one \
-                 is running",
-                String::from_utf8_lossy(self.requests[&id].service()),
-                request_timeout.as_millis(),
-            );
+            let reason = self.explain_timeout(id);
             self.finish(id, Err(reason));
         }
         self.waiting.retain(|_, waiting| !waiting.requests.is_empty());
@@ -461,6 +456,22 @@ impl Queue {
         request.next_backup = now + self.limits.stall_timeout * (1 << request.backups.min(16));
         self.view.retried += 1;
         Some(id)
+    }
+
+    /// A request that has only waited behind others is a sign of overload, not of a missing worker.
+    fn explain_timeout(&self, id: RequestId) -> anyhow::Error {
+        let request = &self.requests[&id];
+        let key = (request.return_address.peer, id);
+        let queue = self.waiting.get(request.service());
+        let is_waiting = queue.is_some_and(|queue| queue.requests.contains(&key));
+        let service = String::from_utf8_lossy(request.service());
+        let within =
+            format!("within BROKER_REQUEST_TIMEOUT_MS={}", self.limits.request_timeout.as_millis());
+        if is_waiting && self.has_healthy_worker(request.service()) {
+            anyhow!("the workers for {service:?} are too busy to reply {within}; retry later")
+        } else {
+            anyhow!("no worker for {service:?} replied {within}; check that one is running")
+        }
     }
 
     /// Whether a client is within its share of the queue.
@@ -688,6 +699,22 @@ mod tests {
         queue.join(LIMITS.request_timeout, 1, "gcd".into());
         let [Effect::Fail(_, _, reason)] = &queue.effects[..] else { panic!("{queue:?}") };
         assert!(reason.contains("BROKER_REQUEST_TIMEOUT_MS=30000"), "{reason}");
+    }
+
+    #[test]
+    fn request_that_expires_behind_others_is_rejected_as_overload() {
+        let mut queue = with_workers(1);
+        for _ in 0..4 {
+            queue.request(START, client(9), frames("gcd 4 6"));
+        }
+        queue.on_reply(LIMITS.request_timeout, 1, 1, Ok(frames("2")));
+        queue.tick(LIMITS.request_timeout);
+        let is_overload = queue.effects.iter().filter_map(|effect| match effect {
+            Effect::Fail(_, _, reason) => Some(reason.contains("too busy")),
+            Effect::Assign(..) | Effect::Reply(..) => None,
+        });
+        // The worker has two of the requests.
+        assert_eq!(is_overload.collect::<Vec<_>>(), [false, false, true]);
     }
 
     #[test]

@@ -414,6 +414,11 @@ impl Input {
         let not_zmtp = || violation("the peer does not use ZeroMQ (ZMTP 3 without encryption)");
         while self.bytes.len() < greeting().len() {
             self.read().await?;
+            // A server with too many connections sends a line of text instead.
+            if let Some(reason) = self.bytes.strip_prefix(b"error: ") {
+                let reason = reason.trim_ascii().escape_ascii().to_string();
+                return Err(violation(format!("{reason:.160}")));
+            }
             if self.bytes[0] != 0xff {
                 return Err(not_zmtp());
             }

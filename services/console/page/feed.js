@@ -120,7 +120,7 @@ function row(item, text, order, onclick) {
         "span",
         element("b", isCommand(item) ? "User: " : `${item.service} `),
         element("span.words", text),
-        item.ok === false ? " (failed)" : "",
+        item.problem ? ` (${item.problem})` : "",
       ),
     ),
     href ? element("a", { href }, "trace") : null,
@@ -128,6 +128,6 @@ function row(item, text, order, onclick) {
 }
 
 function kindOf(item) {
-  if (isCommand(item)) return item.ok === false ? "action-failed" : "action";
+  if (isCommand(item)) return item.problem === "failed" ? "action-failed" : "action";
   return item.isCause ? "cause" : "event";
 }

@@ -1,7 +1,7 @@
 // The fault buttons beside a drawing. The user selects a node, and then kills, stops, starts or
 // partitions it with one click. Faults that need parameters are in the node's panel.
 
-import { control, faultsUnavailable, injectFault } from "/page/control.js";
+import { control, faultsUnavailable, injectFault, otherMachine } from "/page/control.js";
 import { element, icon, patch, set, setText } from "/page/dom.js";
 import { truncate, words } from "/page/format.js";
 import { activeFaults, conditionOf, leads, roleOf } from "/page/state.js";
@@ -10,6 +10,14 @@ const isDown = (node) =>
   node.process ? !["running", "paused"].includes(node.process) : node.health === "unreachable";
 const needsProcess = (app, node) =>
   faultsUnavailable(app, node) || (isDown(node) ? `${node.service} is not running.` : "");
+
+/** Says why the supervisor cannot stop or start a node, or returns "" if it can. */
+function needsSupervisor(app, node) {
+  if (node.is_remote) return otherMachine(node);
+  // Without a supervisor, the console responds with what to do instead.
+  if (node.process || !app.state.supervised) return "";
+  return `${node.service} was not started by \`ensemble up\`. Use its own terminal.`;
+}
 
 /** `obstacle` returns the reason why a button does not apply to a node, or "". */
 const BUTTONS = [
@@ -23,15 +31,17 @@ const BUTTONS = [
   {
     label: "Stop",
     help: "Shut the process down until you start it again.",
-    // Without a supervisor, the console responds with what to do instead.
-    obstacle: (app, node) =>
-      !node.process || node.process === "restarting" ? "" : needsProcess(app, node),
+    obstacle: (app, node) => {
+      if (!node.process) return needsSupervisor(app, node);
+      return node.process === "restarting" ? faultsUnavailable(app, node) : needsProcess(app, node);
+    },
     act: (node) => control("stop", node.service),
   },
   {
     label: "Start",
     help: "Start a stopped or killed process now.",
-    obstacle: (_app, node) => (isDown(node) ? "" : `${node.service} is already running.`),
+    obstacle: (app, node) =>
+      needsSupervisor(app, node) || (isDown(node) ? "" : `${node.service} is already running.`),
     act: (node) => control("start", node.service),
   },
   {
@@ -61,6 +71,11 @@ export class Nemesis {
         each.label,
       ),
     );
+    this.cut = element(
+      "button#node-cut",
+      { onclick: () => this.attempt(this.cutObstacle(), () => this.cutLink()) },
+      "Cut the link",
+    );
     this.heal = element(
       "button#node-heal",
       { onclick: () => this.attempt(this.healObstacle(), () => this.healAll()) },
@@ -78,7 +93,7 @@ export class Nemesis {
       { "aria-label": "Break it" },
       element("div.row.between", element("h2", "Break it"), this.details),
       this.chips,
-      element("div.buttons", this.buttons, this.heal),
+      element("div.buttons", this.buttons, this.cut, this.heal),
       this.status,
       this.waiting,
     );
@@ -92,6 +107,16 @@ export class Nemesis {
     return this.nodes.filter((node) => !isDown(node) && activeFaults(node, this.app.now).length);
   }
 
+  get remote() {
+    return this.nodes.filter((node) => node.is_remote);
+  }
+
+  /** The running nodes on this machine whose system also has nodes on another one. */
+  get nearSide() {
+    const systems = new Set(this.remote.map((node) => node.system));
+    return this.nodes.filter((node) => systems.has(node.system) && node.process && !isDown(node));
+  }
+
   obstacle(button) {
     if (!this.app.live) return faultsUnavailable(this.app);
     return this.node ? button.obstacle(this.app, this.node) : "Select a node first.";
@@ -99,7 +124,20 @@ export class Nemesis {
 
   healObstacle() {
     if (!this.app.live) return faultsUnavailable(this.app);
-    return this.faulty.length > 0 ? "" : "No running node has a fault to heal.";
+    const { faulty } = this;
+    if (faulty.length === 0) return "No running node has a fault to heal.";
+    return faulty.some((node) => node.faults_on || !node.is_remote) ? "" : otherMachine(faulty[0]);
+  }
+
+  cutObstacle() {
+    const [node] = this.nearSide;
+    return node ? faultsUnavailable(this.app, node) : "No process is running on this machine.";
+  }
+
+  /** A node blocks both directions, so the nodes on this machine are enough to cut the link. */
+  cutLink() {
+    const fault = { fault: "partition", peers: this.remote.map((node) => node.name) };
+    return Promise.all(this.nearSide.map((node) => injectFault(node.key, fault)));
   }
 
   /** Heals every node, because both ends of a link may block it. */
@@ -132,12 +170,19 @@ export class Nemesis {
     const offer = (button, obstacle, help) =>
       set(button, { "aria-disabled": obstacle ? "true" : null, title: obstacle || help });
     BUTTONS.forEach((each, at) => offer(this.buttons[at], this.obstacle(each), each.help));
+    this.cut.hidden = this.remote.length === 0;
+    offer(this.cut, this.cutObstacle(), "Block all messages to and from the other machines.");
     offer(this.heal, this.healObstacle(), "Remove partitions and other faults from all nodes.");
     set(this.status, { class: this.error ? "error" : "soft" });
-    setText(this.status, this.error || (node ? this.describe(node) : "Select a node to break it."));
+    setText(this.status, this.error || (node ? this.explain(node) : "Select a node to break it."));
     const waiter = [node, ...nodes].find((each) => each?.waiting);
     this.waiting.hidden = !waiter;
     setText(this.waiting, waiter ? `${waiter.service} ${waiter.waiting}` : "");
+  }
+
+  explain(node) {
+    const advice = node.is_remote ? `. To break it, use the console on ${node.host}.` : "";
+    return this.describe(node) + advice;
   }
 
   describe(node) {

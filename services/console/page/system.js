@@ -161,8 +161,9 @@ export class SystemView {
     this.starter.update(app);
     app.drawingHeight = Math.max(22 * unit(), WIDE.matches ? heightOf(this.drawn) : 34 * unit());
     for (const action of this.actions) action.update(app);
-    // Only the supervisor of `ensemble up` can start and stop processes.
-    this.stop.hidden = !app.state.supervised || !app.live || nodes.length === 0;
+    // Only the supervisor of `ensemble up` can start and stop processes, and only on its machine.
+    const isHere = nodes.length > 0 && !nodes.some((node) => node.is_remote);
+    this.stop.hidden = !app.state.supervised || !app.live || !isHere;
     if (this.versions) this.showVersion(nodes);
     this.nemesis.update(nodes);
     this.feed.update(this.system);

@@ -2,7 +2,7 @@
 
 import { element, patch, setText } from "/page/dom.js";
 import { span } from "/page/format.js";
-import { joined, run, split } from "/page/run.js";
+import { ReportedFailure, joined, run, split } from "/page/run.js";
 import { record, text } from "/page/values.js";
 
 /** The maximum number of output lines to keep. */
@@ -32,7 +32,7 @@ export class Terminal {
       "aria-label": "Output",
       tabindex: "0",
     });
-    this.footer = element("span.soft.numbers");
+    this.footer = element("span.soft.numbers#command-outcome");
     this.element = element(
       "form.terminal#commands",
       {
@@ -91,31 +91,43 @@ export class Terminal {
       await work();
     } catch (error) {
       if (error.name === "AbortError") this.print(CANCELED, "soft");
-      else this.print(error.message, "error");
+      else if (!(error instanceof ReportedFailure)) this.print(error.message, "error");
     } finally {
       this.running.delete(controller);
     }
   }
 
   run(words, { system = this.system, signal, files = {} }) {
-    return run(system, words, { files, signal, onOutput: (output) => this.printOutput(output) });
+    let response = null;
+    const onOutput = (output) => {
+      if (text(output.text)) response = this.print(output.text);
+      if (typeof output.progress === "string") this.print(output.progress, "soft");
+      if (!output.done) return;
+      // Remarks that follow the response, such as a detour, must not push it out of view.
+      if (response) this.scrollTo(response);
+      this.showOutcome(record(output.done));
+    };
+    return run(system, words, { files, signal, onOutput });
   }
 
-  printOutput(output) {
-    if (text(output.text)) this.print(output.text);
-    if (typeof output.progress === "string") this.print(output.progress, "soft");
-    if (!output.done) return;
-    const { took_us, trace_id } = record(output.done);
+  showOutcome({ took_us, trace_id, problem }) {
+    const tag = problem && element(problem === "failed" ? "b.tag.bad" : "b.tag.warn", problem);
     const href = text(trace_id) && `#/traces/${encodeURIComponent(trace_id)}`;
     const link = href && element("a", { href, "data-trace": trace_id }, "Show the trace");
-    patch(this.footer, `took ${span(took_us)} `, link);
+    patch(this.footer, tag, ` took ${span(took_us)} `, link);
   }
 
+  /** Appends a line, and returns its element. */
   print(line, kind) {
     const printed = element("span", { class: kind }, `${line}\n`);
     this.output.append(printed);
     while (this.output.childNodes.length > LINES_LIMIT) this.output.firstChild.remove();
-    // Shows the beginning of the newest output, once per screen frame.
+    this.scrollTo(printed);
+    return printed;
+  }
+
+  /** Shows the beginning of a piece of output, once per screen frame. */
+  scrollTo(printed) {
     cancelAnimationFrame(this.scrolling);
     this.scrolling = requestAnimationFrame(() => {
       this.output.scrollTop = printed.previousSibling ? printed.offsetTop : 0;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use anyhow::ensure;
 use axum::body::Bytes;
 use chassis::client::inject::{Direction, Injection};
 use command::checks::Guarantee;
@@ -42,6 +43,9 @@ pub(crate) struct Node {
     /// Known only under `ensemble up`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) process: Option<Process>,
+    /// Whether it runs on another machine. Known only under `ensemble up`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_remote: bool,
     /// `host:port`.
     pub(crate) address: String,
     /// The page groups nodes by host.
@@ -68,6 +72,22 @@ pub(crate) struct Node {
     pub(crate) exact_view: Option<String>,
     /// When the view arrived.
     pub(crate) viewed: u64,
+}
+
+impl Node {
+    /// Fails with the remedy unless the console may inject faults into this node.
+    pub(crate) fn check_accepts_faults(&self) -> anyhow::Result<()> {
+        let Self { service, host, .. } = self;
+        ensure!(
+            self.faults_on || !self.is_remote,
+            "{service} runs on another machine; use the console on {host}"
+        );
+        ensure!(
+            self.faults_on,
+            "fault injection is off for {service}; start it with ENSEMBLE_FAULTS=on"
+        );
+        Ok(())
+    }
 }
 
 /// The faults that are currently injected into a node.
@@ -137,6 +157,15 @@ pub(crate) struct Event {
     pub(crate) is_cause: bool,
 }
 
+/// How a command has fallen short.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Problem {
+    /// It has a partial result.
+    Incomplete,
+    Failed,
+}
+
 /// A command that a user ran through the console.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Action {
@@ -145,7 +174,8 @@ pub(crate) struct Action {
     pub(crate) at: u64,
     pub(crate) system: &'static str,
     pub(crate) text: String,
-    pub(crate) ok: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) problem: Option<Problem>,
     pub(crate) response: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) trace_id: Option<String>,

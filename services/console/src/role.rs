@@ -207,6 +207,8 @@ async fn publish_frames(
                     linked.retain(|_, address| fleet.lacks(address));
                     let peers = console.state().unwatched_peers(&report.address, &linked);
                     peers.into_iter().for_each(|peer| fleet.discover(peer));
+                } else if let Update::Spans(batch) = report.update {
+                    console.add_spans(batch);
                 } else {
                     console.state().apply(now(), &report.address, report.update);
                 }

@@ -78,6 +78,8 @@ pub(crate) enum Update {
     Log(LogLine),
     /// The number of log lines that the console missed.
     MissedLogs(u64),
+    /// An encoded batch of spans.
+    Spans(Bytes),
     /// The name no longer resolves to this address, or the supervisor has removed its service.
     Removed,
 }
@@ -192,7 +194,11 @@ impl ClusterState {
             }
             Update::Log(line) => return self.logs.add(&key, line),
             Update::MissedLogs(count) => return self.logs.add_missed(at, &key, count),
-            Update::Health(_) | Update::Identity(_) | Update::Linked(_) | Update::Removed => return,
+            Update::Health(_)
+            | Update::Identity(_)
+            | Update::Linked(_)
+            | Update::Spans(_)
+            | Update::Removed => return,
         }
         self.check_guarantees(at, &key, new_view);
         self.changed.insert(key);

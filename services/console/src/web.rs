@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::{StatusCode, header};
 use axum::middleware;
@@ -27,6 +27,7 @@ use chassis::{Chassis, Environment, Shutdown};
 use command::Cache;
 use command::watch::now;
 use page::{Hosts, json_response, reject};
+use prost::Message as _;
 use proto::ensemble::observe::v1::LogLevel;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
@@ -34,7 +35,7 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) use self::example_traffic::spawn_senders;
 pub(crate) use self::session::{Login, Session};
 use crate::state::ClusterState;
-use crate::traces::{Receiver, Stats, Traces};
+use crate::traces::{Batch, Receiver, Stats, Traces};
 
 /// The maximum size of a request, in bytes. A 1 MiB value can need this much as JSON.
 const BODY_LIMIT: usize = 8 << 20;
@@ -108,6 +109,13 @@ impl Console {
 
     pub(crate) fn receiver(&self) -> Receiver {
         Receiver::new(self.0.traces.clone())
+    }
+
+    /// Stores a batch of spans that a process has sent to its observers.
+    pub(crate) fn add_spans(&self, encoded: Bytes) {
+        if let Err(error) = Batch::decode(encoded).and_then(|batch| self.traces().add(&batch)) {
+            tracing::debug!(%error, "a process has sent malformed spans");
+        }
     }
 
     fn stats(&self) -> Stats {

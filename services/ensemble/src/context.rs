@@ -100,8 +100,22 @@ impl Context {
         );
         let name = file.display().to_string();
         let text = read_config(file).with_context(|| format!("cannot read {name}"))?;
+        for warning in (format.warnings)(&text) {
+            eprintln!("ensemble: warning: {name}: {warning}");
+        }
         context.files.config = Some(SystemConfig { system: system.to_owned(), file: name, text });
         Ok(context)
+    }
+
+    /// Returns a context that has the `--config` file in the setting that the processes get it in.
+    pub(crate) fn with_config_as_setting(&self) -> Self {
+        let mut context = self.clone();
+        if let Some(SystemConfig { system, text, .. }) = &self.files.config
+            && let Some((_, format)) = catalog::config_files().find(|(name, _)| name == system)
+        {
+            context.environment.set(format.setting, text.clone());
+        }
+        context
     }
 
     pub(crate) fn directory(&self) -> Result<StateDirectory> {

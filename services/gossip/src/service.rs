@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chassis::peers::{Peer, Peers};
 use chassis::process::compat::{Prompt, Words, print};
-use chassis::status::invalid;
+use chassis::status::{exhausted, invalid};
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, excerpt,
     log_limited,
@@ -26,6 +26,8 @@ use tonic::{Response, Status};
 
 /// The number of rumors that are buffered for a slow watcher. Older ones are dropped.
 const WATCH_LIMIT: usize = 1_024;
+/// How long a client should wait after a node had no room for its write.
+const BUSY_DELAY: Duration = Duration::from_millis(50);
 /// How often an interactive node checks whether it has its first connection.
 const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -81,6 +83,7 @@ fn rejected(key: &str, rejection: Rejection) -> Status {
             "this node has just started, and is still catching up with the other members",
         ),
         Rejection::UnknownKey => missing(key),
+        Rejection::Busy => exhausted("too many writes are spreading; retry shortly", BUSY_DELAY),
         Rejection::MapFull => Status::failed_precondition(format!(
             "cannot add '{key}', because the map has reached its limit of {MAP_LIMIT} keys, \
              including deleted ones; use an existing key"

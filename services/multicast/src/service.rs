@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chassis::peers::{Hooks, Peer, Peers, id_from_name, parse_nodes, rejection};
 use chassis::process::compat::print;
-use chassis::status::invalid;
+use chassis::status::{exhausted, invalid};
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, InjectedFaults, Services, Shutdown, advice,
     log_limited,
@@ -34,6 +34,8 @@ const HISTORY_LIMIT: usize = 16 << 20;
 const MAX_BUFFERED_RESPONSES: usize = 16;
 /// The number of batches that a watcher reads from the history at once.
 const BATCHES_PER_READ: usize = 16;
+/// How long a client should wait after a node had no room for its post.
+const BUSY_DELAY: Duration = Duration::from_millis(50);
 const MAX_NAME_BYTES: usize = 64;
 /// A watcher receives a response at least this often.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +48,7 @@ struct Shared {
     inbox: Inbox<Multicast>,
     peers: Peers<Multicast>,
     /// The posts whose clients are waiting to hear whether they were delivered.
-    waiters: Mutex<BTreeMap<PostId, oneshot::Sender<bool>>>,
+    waiters: Mutex<BTreeMap<PostId, oneshot::Sender<Result<(), Status>>>>,
     history: Mutex<History>,
     last: watch::Sender<Timestamp>,
     phase: watch::Sender<Phase>,
@@ -158,11 +160,11 @@ impl Service {
         }
     }
 
-    fn respond(&self, post: PostId, delivered: bool) {
+    fn respond(&self, post: PostId, outcome: Result<(), Status>) {
         let mut waiters = self.0.waiters.lock().expect("not poisoned");
         if let Some(waiter) = waiters.remove(&post) {
             // The client may have stopped waiting.
-            let _ = waiter.send(delivered);
+            let _ = waiter.send(outcome);
         }
     }
 
@@ -251,6 +253,10 @@ impl Service {
     }
 }
 
+fn interrupted() -> Status {
+    Status::unavailable("the group changed during the request; try again")
+}
+
 fn response(batch: &Batch, incomplete: bool) -> pb::WatchResponse {
     let post = |post: &Post| pb::Post {
         author: post.author,
@@ -296,15 +302,11 @@ impl MulticastService for Service {
         let (responder, delivered) = oneshot::channel();
         self.0.waiters.lock().expect("not poisoned").insert(post.id(), responder);
         self.0.inbox.put(Input::Request(Request::Send(post))).await;
-        match delivered.await {
-            Ok(true) => Ok(Response::new(pb::SendResponse {})),
-            Ok(false) | Err(_) => {
-                self.check_phase()?;
-                Err(Status::unavailable(
-                    "the group changed during the request or is overloaded; try again",
-                ))
-            }
+        let outcome = delivered.await.unwrap_or_else(|_| Err(interrupted()));
+        if outcome.is_err() {
+            self.check_phase()?;
         }
+        outcome.map(|()| Response::new(pb::SendResponse {}))
     }
 
     async fn watch(
@@ -365,8 +367,12 @@ impl EffectHandler<Multicast> for Service {
                 history.lock().expect("not poisoned").reset(timestamp);
             }
             Notification::Received(..) => (),
-            Notification::Confirmed(post) => self.respond(post, true),
-            Notification::Rejected(post) => self.respond(post, false),
+            Notification::Confirmed(post) => self.respond(post, Ok(())),
+            Notification::Rejected(post) => self.respond(post, Err(interrupted())),
+            Notification::Busy(post) => {
+                let status = exhausted("too many messages are waiting; retry shortly", BUSY_DELAY);
+                self.respond(post, Err(status));
+            }
             Notification::PhaseChanged(new) => {
                 events.publish(match new {
                     Phase::Joining => "waits for a view that includes it",

@@ -6,30 +6,34 @@ use std::fmt::{self, Formatter};
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use chassis::peers::Peer;
 use overlay_protocol::{ProcessInfo, Role, Team, Topology};
 use protocol::NodeId;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 use crate::TWO_HOSTS;
 
 /// The maximum number of processes. Each request carries a list of the ones it has visited.
 const PROCESS_LIMIT: usize = 256;
+/// The keys of a [`Process`].
+const PROCESS_KEYS: [&str; 6] = ["id", "role", "team", "host", "port", "neighbors"];
 
 /// The content of a configuration file.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Config {
     /// The processes, by their ids.
     #[serde(deserialize_with = "processes")]
     pub processes: BTreeMap<String, Process>,
+    /// A sentence about each unknown key. Such a key may be meant for another program.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 /// One process, and its place in the overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Process {
     /// The id, which equals the key.
     pub id: String,
@@ -102,6 +106,34 @@ fn team<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Team, D::Error> {
     })
 }
 
+/// Returns a warning for each unknown key, however many processes have it.
+fn unknown_keys(file: &Value) -> Vec<String> {
+    let entries = |value: &Value| value.as_object().cloned().unwrap_or_default();
+    let mut warnings = Vec::new();
+    for key in entries(file).keys().filter(|key| *key != "processes") {
+        warnings.push(format!("ignoring the unknown key {key:?}{}", suggest(key, &["processes"])));
+    }
+    let mut owners = BTreeMap::<_, Vec<_>>::new();
+    for (id, process) in entries(&file["processes"]) {
+        for key in entries(&process).keys().filter(|key| !PROCESS_KEYS.contains(&key.as_str())) {
+            owners.entry(key.clone()).or_default().push(id.clone());
+        }
+    }
+    for (key, ids) in owners {
+        let hint = suggest(&key, &PROCESS_KEYS);
+        warnings.push(format!("ignoring the unknown key {key:?} in {}{hint}", ids.join(", ")));
+    }
+    warnings
+}
+
+/// Suggests the most similar known key, if at most a third of the letters are wrong.
+fn suggest(key: &str, known: &[&str]) -> String {
+    let edits = |known: &str| strsim::osa_distance(&key.to_lowercase(), known);
+    let nearest = known.iter().min_by_key(|known| edits(known));
+    let similar = nearest.filter(|nearest| 3 * edits(nearest) <= nearest.len() + 1);
+    similar.map(|meant| format!(": did you mean {meant:?}?")).unwrap_or_default()
+}
+
 impl Config {
     /// Reads a configuration file, or the built-in configuration if there is no path.
     ///
@@ -115,9 +147,15 @@ impl Config {
     }
 
     /// Reads the value of `OVERLAY_CONFIG`, which is either a path or the file's content.
-    pub(crate) fn of_setting(value: Option<&str>) -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, or is invalid.
+    pub fn of_setting(value: Option<&str>) -> anyhow::Result<Self> {
         match value {
-            Some(text) if text.starts_with('{') => Self::parse(text),
+            Some(text) if text.trim_start_matches('\u{feff}').trim_start().starts_with('{') => {
+                Self::parse(text)
+            }
             path => Self::read(path.map(Path::new)),
         }
     }
@@ -129,7 +167,13 @@ impl Config {
     /// The text is invalid.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         // Windows PowerShell begins a UTF-8 file with a byte order mark.
-        let mut config: Self = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
+        let text = text.trim_start_matches('\u{feff}');
+        let warnings = unknown_keys(&serde_json::from_str(text)?);
+        // A key that is missing has probably been misspelled.
+        let explain =
+            |error| anyhow!([vec![format!("{error}")], warnings.clone()].concat().join("\n"));
+        let mut config: Self = serde_json::from_str(text).map_err(explain)?;
+        config.warnings = warnings;
         if config.processes.is_empty() || config.processes.len() > PROCESS_LIMIT {
             bail!("expected 1 to {PROCESS_LIMIT} processes, but found {}", config.processes.len());
         }
@@ -211,11 +255,24 @@ mod tests {
     }
 
     #[test]
+    fn unknown_keys_are_only_warnings() {
+        let text = TWO_HOSTS.replacen('{', r#"{"strategies": {},"#, 1);
+        let text = text.replace(r#""role": "worker","#, r#""role": "worker", "Prot": 1,"#);
+        let expected = [
+            r#"ignoring the unknown key "strategies""#,
+            r#"ignoring the unknown key "Prot" in C, D, F: did you mean "port"?"#,
+        ];
+        assert_eq!(Config::parse(&text).unwrap().warnings, expected);
+        assert!(Config::parse(TWO_HOSTS).unwrap().warnings.is_empty());
+    }
+
+    #[test]
     fn errors_name_the_invalid_field() {
         assert!(problem(r#"{"processes": {}}"#).contains("1 to 256"));
         for (from, to, expected) in [
             ("\"port\": 50051", "\"port\": 500510", "line 8"),
             ("\"port\": 50051,", "", "missing field `port`"),
+            ("\"neighbors\"", "\"neighbours\"", "\"neighbours\" in A: did you mean \"neighbors\"?"),
             ("\"team\": \"pink\"", "\"team\": \"blue\"", "unknown team `blue`"),
             ("\"role\": \"worker\"", "\"role\": \"boss\"", "unknown variant `boss`"),
             ("\"F\": {", "\"C\": {", "duplicate process `C`"),

@@ -128,7 +128,7 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     let settings: Settings = chassis.environment.read()?;
     let config = config(&settings)?;
     let topology = Arc::new(config.topology()?);
-    for problem in lint(&config) {
+    for problem in config.warnings.iter().chain(&lint(&config)) {
         tracing::warn!(problem, "the configuration file has a problem");
     }
     let me = topology.named(&settings.id).context("OVERLAY_ID names an unknown process")?;

@@ -19,7 +19,7 @@ use chassis::{Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex as AsyncMutex, watch};
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tracing::{error, warn};
 
@@ -28,6 +28,9 @@ use crate::failover::Failover;
 use crate::members::{Member, Members, State};
 
 const DETECTION_INTERVAL: Duration = Duration::from_millis(250);
+/// How many registrations may wait for the disk. Heartbeats wait behind them, so a burst would
+/// otherwise make healthy members fail.
+const REGISTRATIONS_LIMIT: usize = 16;
 /// The heartbeat of legacy nodes (`docs/origin.md`).
 const HEARTBEAT: &[u8] = b"Heartbeat";
 
@@ -58,6 +61,8 @@ pub(crate) struct Registry {
     storage: Arc<Mutex<Storage>>,
     /// Held during a change, so that readers need not wait for the disk.
     writer: Arc<AsyncMutex<()>>,
+    /// Has a permit for each further registration that may wait for `writer`.
+    pub(crate) registrations: Arc<Semaphore>,
     /// Notifies watchers of changes.
     pub(crate) changes: watch::Sender<()>,
     pub(crate) shutdown: Shutdown,
@@ -116,6 +121,7 @@ impl Registry {
             _lock: lock.into(),
             storage,
             writer: Arc::default(),
+            registrations: Arc::new(Semaphore::new(REGISTRATIONS_LIMIT)),
             changes,
             shutdown,
             network,

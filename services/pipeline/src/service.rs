@@ -18,7 +18,6 @@ use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status};
 
-use crate::IO_TIMEOUT;
 use crate::members::RegisterError;
 use crate::registry::{Registry, RegistryState};
 
@@ -86,11 +85,15 @@ impl MembershipService for Registry {
                 "the role, address and labels must total at most 2,048 bytes",
             ));
         }
+        let Ok(_slot) = self.registrations.try_acquire() else {
+            let reason = "the registry is busy with other registrations; retry later";
+            return Err(exhausted(reason, Duration::from_secs(1)));
+        };
         let id = member.id.clone();
         let registration =
             self.write(|state, now| state.members.register(member.into(), now)).await?;
         let registration = registration.map_err(|error| match error {
-            RegisterError::Full => exhausted("the registry has too many members", IO_TIMEOUT),
+            RegisterError::Full => Status::resource_exhausted("the registry has too many members"),
             RegisterError::IdInUse => Status::already_exists(format!(
                 "a live process already has the id {id}; choose a different PIPELINE_ID, or wait \
                  until that process is marked as failed"

@@ -1,8 +1,9 @@
 //! Part 3, the worker: it receives a number and returns its square.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use chassis::clock::timeout;
 use chassis::telemetry::{RequestRate, Requests, Span, split_context};
 use chassis::{Chassis, Flow, NetworkFaults, excerpt, log_limited};
@@ -10,7 +11,7 @@ use num_bigint::BigInt;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
 use crate::IO_TIMEOUT;
@@ -23,6 +24,10 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A longer number may arrive in several TCP segments, so it must end with a line break.
 const SEGMENT_BYTES: usize = 1024;
+/// How many such long numbers a worker squares at once. Hundreds of threads would leave no CPU time
+/// for its heartbeats.
+const LONG_NUMBERS_LIMIT: usize = 8;
+const BUSY: &str = "the worker is busy with other long numbers; retry later";
 
 /// Squares numbers. Clones share their view.
 #[derive(Clone, Debug)]
@@ -30,6 +35,7 @@ pub(crate) struct Worker {
     view: watch::Sender<View>,
     network: NetworkFaults,
     requests: Requests,
+    long_numbers: Arc<Semaphore>,
 }
 
 /// The state that observers see.
@@ -39,7 +45,7 @@ pub(crate) struct View {
     max_digits: usize,
     /// Numbers squared since the start.
     squared: u64,
-    /// Requests that did not contain a valid number.
+    /// Requests that did not contain a valid number, or that found the worker busy.
     rejected: u64,
 }
 
@@ -49,13 +55,22 @@ impl Worker {
             view: watch::Sender::new(View { port, max_digits, ..View::default() }),
             network: chassis.faults.network(),
             requests: Requests::new(&chassis.telemetry, PROTOCOL),
+            long_numbers: Arc::new(Semaphore::new(LONG_NUMBERS_LIMIT)),
         }
     }
 
     /// Responds to one number with its square, and closes the connection.
     pub(crate) async fn serve(self, mut stream: TcpStream) {
         self.network.transmit(Flow::Incoming).await;
-        let task = read_task(&mut stream, self.view().max_digits).await;
+        let max_digits = self.view().max_digits;
+        let line = read_line(&mut stream, max_digits).await;
+        let is_long = line.as_ref().is_ok_and(|line| SEGMENT_BYTES < line.len());
+        let slot = self.long_numbers.try_acquire_many(is_long.into());
+        // Even looking at every long number of a burst would delay the heartbeats.
+        let task = line.and_then(|line| {
+            ensure!(slot.is_ok(), BUSY);
+            parse_task(&line, max_digits)
+        });
         let parent = task.as_ref().map(|(_, parent)| parent.clone()).unwrap_or_default();
         let request = self.requests.start(ASSIGN).traced(parent, &RequestRate::default());
         let span = request.span().clone();
@@ -67,6 +82,7 @@ impl Worker {
         let square = squaring.await.expect("it does not panic");
         match square {
             Ok(_) => request.succeed(),
+            Err(_) if slot.is_err() => request.fail("RESOURCE_EXHAUSTED", BUSY),
             Err(_) => request.fail("INVALID_ARGUMENT", "the request is not a valid number"),
         }
         self.view.send_modify(|view| match square {
@@ -101,15 +117,13 @@ fn square(task: &str) -> anyhow::Result<String> {
 }
 
 /// Reads until a line break, the end of the stream, or an idle timeout. A number that may be
-/// incomplete is an error, because its square would be wrong. Returns the number and the client's
-/// span.
-async fn read_task(stream: &mut TcpStream, max_digits: usize) -> anyhow::Result<(String, Span)> {
-    let too_long = || anyhow!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}");
+/// incomplete is an error, because its square would be wrong.
+async fn read_line(stream: &mut TcpStream, max_digits: usize) -> anyhow::Result<Vec<u8>> {
     let mut text = Vec::new();
     while !text.ends_with(b"\n") {
         // The margin is for a sign, spaces and a trace context.
         if text.len() > max_digits.saturating_add(SEGMENT_BYTES) {
-            return Err(too_long());
+            return Err(too_long(max_digits));
         }
         let is_short = (1..=SEGMENT_BYTES).contains(&text.len());
         let read_timeout = match text.len() {
@@ -126,12 +140,21 @@ async fn read_task(stream: &mut TcpStream, max_digits: usize) -> anyhow::Result<
             }
         }
     }
-    let text = String::from_utf8_lossy(&text);
+    Ok(text)
+}
+
+/// Returns the number and the client's span.
+fn parse_task(line: &[u8], max_digits: usize) -> anyhow::Result<(String, Span)> {
+    let text = String::from_utf8_lossy(line);
     let (task, parent) = split_context(&text);
     if task.bytes().filter(u8::is_ascii_digit).count() > max_digits {
-        return Err(too_long());
+        return Err(too_long(max_digits));
     }
     Ok((task.trim().to_owned(), parent))
+}
+
+fn too_long(max_digits: usize) -> anyhow::Error {
+    anyhow!("the number has more digits than PIPELINE_MAX_DIGITS={max_digits}")
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use chassis::clock::timeout;
 use chassis::telemetry::log_limit::LogLimit;
 use chassis::telemetry::{RequestRate, Requests, Span, split_context};
 use chassis::{Chassis, Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
@@ -24,6 +25,10 @@ use crate::view::{ConnectionId, View};
 const IDLE_TIMEOUT: Duration = Duration::from_millis(10);
 /// The maximum size of a line, and of one read.
 const MAX_LINE_BYTES: usize = MAX_DIGITS + 64 + Span::SHORT_TEXT_LIMIT;
+/// How long a request may wait for a worker. After a burst, the workers would otherwise spend
+/// minutes on the numbers of clients that have given up.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+const BUSY: &str = "error: all workers are busy; retry later, or raise PRIMES_WORKERS";
 
 /// The server. Clones share everything.
 #[derive(Clone, Debug)]
@@ -130,7 +135,9 @@ impl Server {
             excerpt(line.trim_ascii()),
             excerpt(&*response)
         );
-        if response.starts_with("error: ") {
+        if response == BUSY {
+            request.fail("RESOURCE_EXHAUSTED", "all workers are busy");
+        } else if response.starts_with("error: ") {
             request.fail("INVALID_ARGUMENT", "the line is not a valid request");
         } else {
             request.succeed();
@@ -162,7 +169,12 @@ impl Server {
     ) -> Cow<'static, str> {
         self.report_busy_pool();
         self.lock_view().enqueue(id);
-        let worker = self.workers.acquire().await.expect("never closed");
+        let worker = timeout(QUEUE_TIMEOUT, self.workers.acquire()).await;
+        self.lock_view().dequeue(id);
+        let Ok(Ok(worker)) = worker else {
+            self.lock_view().rejected += 1;
+            return BUSY.into();
+        };
         self.lock_view().start_test(id);
         if !extra_time.is_zero() {
             sleep(extra_time).await;

@@ -23,7 +23,7 @@ pub struct View {
     connections: u64,
     /// Requests since the start that got a result.
     pub(crate) succeeded: u64,
-    /// Malformed lines since the start.
+    /// Lines since the start that were malformed, or that got no worker in time.
     pub(crate) rejected: u64,
     /// Large numbers that wait for a worker.
     waiting: u64,
@@ -69,10 +69,13 @@ impl View {
         }
     }
 
-    pub(crate) fn start_test(&mut self, id: ConnectionId) {
+    pub(crate) fn dequeue(&mut self, id: ConnectionId) {
         self.waiting -= 1;
-        self.testing += 1;
         self.queue.retain(|&waiting| waiting != id);
+    }
+
+    pub(crate) fn start_test(&mut self, id: ConnectionId) {
+        self.testing += 1;
         let free = (0..self.workers).find(|worker| !self.pool.contains_key(worker));
         self.pool.extend(free.map(|worker| (worker, id)));
     }

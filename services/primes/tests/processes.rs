@@ -197,9 +197,14 @@ async fn client_above_the_limit_of_connections_gets_an_error() {
     let server = Server::start_with(&[("ENSEMBLE_CONNECTIONS", "1".to_owned())]).await;
     let mut first = server.connect().await;
     assert_eq!(request(&mut first, "7\n").await, "is prime\n");
-    let error = request(&mut server.connect().await, "7\n").await;
-    assert!(error.starts_with("error: the server has too many connections"), "{error}");
     let mut connections = Vec::new();
+    // Rejected clients that stay connected must not keep later ones from learning the reason.
+    for _ in 0..100 {
+        let mut stream = server.connect().await;
+        let error = request(&mut stream, "7\n").await;
+        assert!(error.starts_with("error: the server has too many connections"), "{error}");
+        connections.push(stream);
+    }
     until(&server.process, async || {
         let mut stream = TcpStream::connect(&server.side_address).await.ok()?;
         let response = request(&mut stream, "GET /health HTTP/1.1\r\nhost: x\r\n\r\n").await;

@@ -203,7 +203,7 @@ fn data_directory(settings: &Settings, me: NodeId, is_textbook: bool) -> PathBuf
 /// local clients can remove members anyway.
 fn accepts_suspend(chassis: &Chassis) -> bool {
     match chassis.environment.get("ENSEMBLE_FAULTS") {
-        Some(_) => chassis.common.faults,
+        Some(_) => chassis.common.faults == chassis::FaultAccess::On,
         None => chassis.address.ip().is_loopback(),
     }
 }

@@ -78,6 +78,9 @@ use crate::{client, wire};
 const MESSAGE_LIMIT: usize = 4 << 20;
 /// The maximum number of large reads that run at once.
 const SCANS_LIMIT: usize = 2;
+/// Limits the commands that a node's own clients are waiting for, in bytes. The leader's limit
+/// comes too late for a follower, whose link to the leader would overflow first.
+const COMMAND_BYTES_LIMIT: usize = 16 << 20;
 /// How long a stopping leader waits for another node to take over, and then for its requests.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -128,6 +131,7 @@ struct Shared {
     /// Each call of `Lock` or `Campaign` holds a clone.
     campaigns: Arc<()>,
     scans: Arc<Semaphore>,
+    command_bytes: Semaphore,
     response_budget: ResponseBudget,
     read_burst: ReadBurst,
     /// The response is `None` for a request that is not for the store.
@@ -171,6 +175,7 @@ impl Service {
             membership,
             campaigns: Arc::default(),
             scans: Arc::new(Semaphore::new(SCANS_LIMIT)),
+            command_bytes: Semaphore::new(COMMAND_BYTES_LIMIT),
             response_budget: ResponseBudget::new(node.quota_bytes),
             read_burst: ReadBurst::default(),
             metrics: Metrics::new(chassis, node.quota_bytes),

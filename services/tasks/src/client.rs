@@ -38,7 +38,11 @@ pub struct Client {
 }
 
 /// Adds the token to a request.
-fn authorized<T>(mut request: Request<T>, token: Option<&str>) -> anyhow::Result<Request<T>> {
+///
+/// # Errors
+///
+/// The token is not a valid header value.
+pub fn authorized<T>(mut request: Request<T>, token: Option<&str>) -> anyhow::Result<Request<T>> {
     if let Some(token) = token {
         let header = MetadataValue::try_from(format!("Bearer {token}"));
         let header = header.context("the token contains characters that a header cannot hold")?;

@@ -26,7 +26,7 @@ use chassis::{Chassis, Events, advice, log_limited};
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Connection as _};
 use tasks_protocol::FailureDetector;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -42,13 +42,18 @@ use crate::queue::{
     Counts, Effect, Error, FinishedTask, Heartbeat, NewTask, Reader, Reconciliation, Result,
     Transaction,
 };
-use crate::task::{Assignment, AttemptId, Spec, State, now_ms};
+use crate::task::{Assignment, AttemptId, SPEC_LIMIT, Spec, State, now_ms};
 use crate::traces::{self, ScheduleTraces};
 
 /// How long a task may be due with nothing running before the master reports that it's stuck.
 const UNASSIGNED_MS: i64 = 3_000;
 /// The capacity of the request queue. Senders wait when it is full.
 const QUEUE_LIMIT: usize = 4_096;
+/// Limits the submissions that wait for the database, in bytes. Heartbeats wait behind them, so a
+/// burst would otherwise end the leases of healthy workers.
+const SUBMITTED_BYTES_LIMIT: usize = 16 * SPEC_LIMIT;
+/// A submission counts as at least this many bytes, which limits their number to 1,024.
+const MIN_SUBMISSION_BYTES: usize = 16 << 10;
 /// The maximum number of requests in one transaction.
 const BATCH_LIMIT: usize = 512;
 /// Above this many requests, half of them wait for the next transaction. That way, some clients can
@@ -120,7 +125,7 @@ impl<I: Send + Sync, T: Send> AnyChange for PendingChange<I, T> {
 
 enum Job {
     /// A task without a key or dependencies. One statement inserts many of these.
-    Submit(Box<NewTask>, oneshot::Sender<Result<i64>>),
+    Submit(Box<(NewTask, OwnedSemaphorePermit)>, oneshot::Sender<Result<i64>>),
     Change(Box<dyn AnyChange>),
     /// A worker has connected.
     Attach(String, Session),
@@ -149,6 +154,8 @@ pub(crate) struct Master(Arc<Shared>);
 
 struct Shared {
     jobs: mpsc::Sender<Job>,
+    /// Has a permit for each free byte of [`SUBMITTED_BYTES_LIMIT`].
+    room: Arc<Semaphore>,
     reader: Reader,
     subscribers: Subscribers,
     view: Mutex<View>,
@@ -213,6 +220,7 @@ impl Master {
         let (sender, jobs) = mpsc::channel(QUEUE_LIMIT);
         let shared = Arc::new(Shared {
             jobs: sender,
+            room: Arc::new(Semaphore::new(SUBMITTED_BYTES_LIMIT)),
             reader: Reader::new(&database),
             subscribers: Subscribers::default(),
             view: Mutex::default(),
@@ -279,13 +287,16 @@ impl Master {
         if self.0.config.broadcasts {
             spec.broadcast_by_default();
         }
+        let bytes = spec.size().clamp(MIN_SUBMISSION_BYTES, SPEC_LIMIT) as u32;
+        // The job keeps the permit, because it stays in the queue even if its caller gives up.
+        let permit = self.0.room.clone().try_acquire_many_owned(bytes).map_err(|_| Error::Busy)?;
         let span = Span::current();
         let task = NewTask::new(spec)?.with_parent_span(&span);
         let id = if task.is_plain() {
             let (caller, outcome) = oneshot::channel();
-            self.call(Job::Submit(task.into(), caller), outcome).await?
+            self.call(Job::Submit((task, permit).into(), caller), outcome).await?
         } else {
-            self.change(task, |txn, task| Box::pin(txn.submit(task))).await?
+            self.change((task, permit), |txn, (task, _)| Box::pin(txn.submit(task))).await?
         };
         traces::set_task(&span, id);
         log_limited!(INFO, "accepted tasks", "accepted task {id}");
@@ -463,7 +474,7 @@ impl Writer {
         txn.broadcasts = self.shared.config.broadcasts;
         txn.budget_end = Some(started.into_std() + BUDGET);
         let plain = batch.iter().filter_map(|job| match job {
-            Job::Submit(task, _) => Some(&**task),
+            Job::Submit(task, _) => Some(&task.0),
             Job::Change(_) | Job::Attach(..) | Job::Detach(..) => None,
         });
         let plain = plain.collect::<Vec<_>>();

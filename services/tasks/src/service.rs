@@ -8,6 +8,7 @@ mod workers;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::middleware::from_fn_with_state;
 use chassis::status::status_with_reason;
@@ -55,6 +56,7 @@ impl From<Error> for Status {
             Error::Invalid(field, reason) => chassis::status::invalid(&field, reason),
             Error::NotFound(_) => Self::not_found(message),
             Error::Conflict(_) => Self::already_exists(message),
+            Error::Busy => chassis::status::exhausted(message, Duration::from_secs(1)),
             Error::Database(_) => {
                 let domain = "ensemble.tasks";
                 let reason = "DATABASE";

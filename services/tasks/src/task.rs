@@ -162,6 +162,13 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Spec {
+    /// Estimates the memory that it needs, in bytes, without the cost of serializing it.
+    pub(crate) fn size(&self) -> usize {
+        let pairs = self.env.iter().chain(&self.labels).flat_map(|(name, value)| [name, value]);
+        let texts = [&self.cmd, &self.input, &self.directory].into_iter().chain(&self.argv);
+        texts.chain(pairs).map(|text| size_of::<String>() + text.len()).sum()
+    }
+
     /// Checks everything that does not depend on other tasks.
     ///
     /// # Errors

@@ -6,12 +6,15 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
-use chassis::status::invalid;
-use chassis::{Flow, NetworkFaults, Services, log_limited};
+use chassis::status::{exhausted, invalid};
+use chassis::{Flow, LargeResponse, NetworkFaults, RpcResult, Services, log_limited};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::instrument;
@@ -20,6 +23,11 @@ use crate::operations::{self, MAX_TEXT_BYTES};
 
 /// The maximum size of a request, which has a text and a delimiter.
 const MAX_REQUEST_BYTES: usize = 2 * MAX_TEXT_BYTES + 1024;
+/// A text of more bytes than this takes long enough to delay other requests.
+const LONG_BYTES: usize = 64 << 10;
+/// Limits the long texts in progress, in bytes. The parts of a text can need 32 times its size.
+const LONG_BYTES_LIMIT: usize = 4 * MAX_TEXT_BYTES;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A stream of responses with backpressure: the next request is read only when its response can be
 /// sent, so a client that does not read cannot fill the server's memory.
@@ -30,6 +38,8 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct Service {
     view: Arc<Mutex<View>>,
     network: NetworkFaults,
+    /// Has a permit for each free byte of [`LONG_BYTES_LIMIT`].
+    memory: Arc<Semaphore>,
 }
 
 /// The state that a server reports to the console, the metrics and the checks.
@@ -47,7 +57,7 @@ pub struct View {
 
 impl Service {
     pub(crate) fn new(network: NetworkFaults) -> Self {
-        Self { view: Arc::default(), network }
+        Self { view: Arc::default(), network, memory: Arc::new(Semaphore::new(LONG_BYTES_LIMIT)) }
     }
 
     /// Adds `TextService` and the compat services to those that the chassis serves.
@@ -70,12 +80,12 @@ impl Service {
     async fn handle<T>(
         &self,
         method: &'static str,
-        operation: impl FnOnce() -> Result<T, Status>,
+        operation: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         self.network.transmit(Flow::Incoming).await;
+        let result = operation.await;
         self.lock_view().received += 1;
         *self.lock_view().methods.entry(method.into()).or_default() += 1;
-        let result = operation();
         match &result {
             Ok(_) => {
                 self.lock_view().succeeded += 1;
@@ -91,40 +101,62 @@ impl Service {
         result
     }
 
-    async fn reverse_text(&self, text: &str) -> Result<String, Status> {
-        self.handle("Reverse", || within_limit("text", text).map(operations::reverse)).await
+    /// Applies an operation to a text. A long text is processed on another thread, and is rejected
+    /// if there is no memory for it.
+    async fn process<T: Send + 'static>(
+        &self,
+        text: String,
+        operation: impl FnOnce(&str) -> T + Send + 'static,
+    ) -> RpcResult<T> {
+        check_length("text", &text)?;
+        if text.len() <= LONG_BYTES {
+            return Ok(Response::new(operation(&text)));
+        }
+        let Ok(memory) = self.memory.clone().try_acquire_many_owned(text.len() as u32) else {
+            return Err(exhausted("the server is busy with long texts; retry later", RETRY_DELAY));
+        };
+        let processing = spawn_blocking(move || {
+            let mut response = Response::new(operation(&text));
+            response.extensions_mut().insert(LargeResponse::new(memory));
+            response
+        });
+        Ok(processing.await.expect("an operation does not panic"))
+    }
+
+    async fn reverse_text(&self, text: String) -> RpcResult<String> {
+        self.handle("Reverse", self.process(text, operations::reverse)).await
     }
 
     /// `field` is the name of the delimiter in the request, for the error message.
     #[instrument(skip_all, fields(bytes = text.len()))]
     async fn split_text(
         &self,
-        text: &str,
+        text: String,
         field: &str,
-        delimiter: &str,
-    ) -> Result<Vec<String>, Status> {
-        self.handle("Split", || {
-            within_limit(field, delimiter)?;
-            within_limit("text", text).map(|text| operations::split(text, delimiter))
-        })
-        .await
+        delimiter: String,
+    ) -> RpcResult<Vec<String>> {
+        let split = async {
+            check_length(field, &delimiter)?;
+            self.process(text, move |text| operations::split(text, &delimiter)).await
+        };
+        self.handle("Split", split).await
     }
 
     // A stream may hold any number of requests, so this span needs `ENSEMBLE_LOG=debug`.
     #[instrument(level = "debug", skip_all)]
     async fn test_number(&self, number: u64) -> Result<bool, Status> {
-        self.handle("IsPrime", || Ok(operations::is_prime(number))).await
+        self.handle("IsPrime", async { Ok(operations::is_prime(number)) }).await
     }
 }
 
-/// Returns the text, or an error that names the field if the text is too long.
-fn within_limit<'a>(field: &str, text: &'a str) -> Result<&'a str, Status> {
+/// Returns an error that names the field if the text is too long.
+fn check_length(field: &str, text: &str) -> Result<(), Status> {
     let length = text.len();
     if length > MAX_TEXT_BYTES {
         let reason = format!("the value has {length} bytes, but the limit is {MAX_TEXT_BYTES}");
         return Err(invalid(field, reason));
     }
-    Ok(text)
+    Ok(())
 }
 
 #[tonic::async_trait]
@@ -135,17 +167,17 @@ impl TextService for Service {
         &self,
         request: Request<pb::ReverseRequest>,
     ) -> Result<Response<pb::ReverseResponse>, Status> {
-        let text = self.reverse_text(&request.get_ref().text).await?;
-        Ok(Response::new(pb::ReverseResponse { text }))
+        let response = self.reverse_text(request.into_inner().text).await?;
+        Ok(response.map(|text| pb::ReverseResponse { text }))
     }
 
     async fn split(
         &self,
         request: Request<pb::SplitRequest>,
     ) -> Result<Response<pb::SplitResponse>, Status> {
-        let pb::SplitRequest { text, delimiter } = request.get_ref();
-        let parts = self.split_text(text, "delimiter", delimiter).await?;
-        Ok(Response::new(pb::SplitResponse { parts }))
+        let pb::SplitRequest { text, delimiter } = request.into_inner();
+        let response = self.split_text(text, "delimiter", delimiter).await?;
+        Ok(response.map(|parts| pb::SplitResponse { parts }))
     }
 
     async fn is_prime(
@@ -161,5 +193,26 @@ impl TextService for Service {
             }
         });
         Ok(Response::new(Box::pin(responses)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn long_texts_are_rejected_while_unsent_responses_hold_the_memory() {
+        let service = Service::new(NetworkFaults::default());
+        let process = |bytes| service.process("a".repeat(bytes), str::len);
+        let mut unsent = Vec::new();
+        for _ in 0..LONG_BYTES_LIMIT / MAX_TEXT_BYTES {
+            unsent.push(process(MAX_TEXT_BYTES).await.unwrap());
+        }
+        assert_eq!(process(LONG_BYTES + 1).await.unwrap_err().code(), Code::ResourceExhausted);
+        assert!(process(LONG_BYTES).await.is_ok());
+        unsent.pop();
+        assert!(process(MAX_TEXT_BYTES).await.is_ok());
     }
 }

@@ -107,7 +107,7 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let directory = Path::new(&settings.directory);
     let requests = Requests::new(&chassis.telemetry, PROTOCOL);
     let mut server = Server::new(socket, key, directory, limits, chassis.events.clone(), requests)?;
-    if chassis.common.faults {
+    if chassis.common.faults != chassis::FaultAccess::Off {
         server.apply_faults(chassis.faults.network());
     }
     let handle = server.handle();

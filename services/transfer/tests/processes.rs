@@ -450,6 +450,17 @@ async fn handshakes_alone_take_neither_disk_nor_sessions() {
     server.client().put(file(b"x"), "a", false, &mut |_| true).expect("sent");
 }
 
+#[test]
+fn burst_of_handshakes_does_not_evict_the_oldest() {
+    let server = Server::start(&[("TRANSFER_SESSIONS", "2")]);
+    let sockets = [(); 5].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a port"));
+    for socket in &sockets {
+        assert_eq!(exchange(socket, server.address(), b"s|0|a|1"), "a|1|1187");
+    }
+    // A repeated start message may have been acknowledged twice.
+    assert!((0..10).any(|_| exchange(&sockets[0], server.address(), b"d|1|x") == "a|2"));
+}
+
 #[tokio::test]
 async fn rejected_datagrams_are_logged_and_names_stay_secret() {
     let server = Server::start(&[("TRANSFER_KEY", KEY)]);

@@ -6,8 +6,10 @@ thread that passes the packets between two TUN devices.
 
 import asyncio
 import contextlib
+import ctypes
 import fcntl
 import os
+import pathlib
 import struct
 import threading
 
@@ -38,6 +40,21 @@ def machine(name: str, address: str, megabits: int):
         limit = ["tbf", "rate", f"{megabits}mbit", "burst", "32k", "latency", "50ms"]
         topology.run("tc", "-n", name, "qdisc", "add", "dev", name, "root", *limit)
         yield device
+
+
+@contextlib.contextmanager
+def inside(name: str):
+    """Moves this thread into a namespace for the duration of a `with` block."""
+    setns = ctypes.CDLL(None).setns
+    with (
+        pathlib.Path("/proc/thread-self/ns/net").open() as own,
+        pathlib.Path("/run/netns", name).open() as other,
+    ):
+        assert setns(other.fileno(), 0) == 0, f"cannot enter {name}"
+        try:
+            yield
+        finally:
+            setns(own.fileno(), 0)
 
 
 @contextlib.contextmanager

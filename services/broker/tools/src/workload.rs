@@ -1,6 +1,7 @@
 //! The fault test `ensemble test broker`: clients pipeline requests on the service port, and wait
 //! for each reply for as long as their connection lasts.
 
+mod burst;
 mod checkers;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
     ],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes,
+        burst: Some(&burst::BURST),
         is_recovered: |views| Ok(parse_views(views)?.iter().all(is_recovered)),
         // The longest timeout is that of a request.
         timing: Timing::with_long_fault(Duration::from_secs(31)),

@@ -88,7 +88,8 @@ pub struct Config {
     pub checkpoint_bytes: u64,
     /// The minimum time for which a removed key's tombstone is kept.
     pub tombstone_ttl: Duration,
-    /// The maximum number of concurrent lookups; further operations are rejected.
+    /// The maximum number of concurrent lookups; further operations are rejected. With many more,
+    /// calls time out in the queue of a busy node, and their retries add to its load.
     pub max_lookups: usize,
 }
 
@@ -109,7 +110,7 @@ impl Config {
             bytes_limit: 256 << 20,
             checkpoint_bytes: 16 << 20,
             tombstone_ttl: Duration::from_secs(600),
-            max_lookups: 4096,
+            max_lookups: 128,
         }
     }
 

@@ -20,6 +20,9 @@ use crate::{
 /// The backoff between two attempts doubles between these limits.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(640);
+/// A node that is waiting for operations with this many bytes rejects further ones. They would
+/// only time out in the queue of a link, and be sent again.
+const BYTES_LIMIT: usize = 4 << 20;
 
 /// The protocol on whose behalf the operations run.
 pub(crate) trait Node: Protocol<Timer = Timer, Notification = Notification> {}
@@ -32,6 +35,8 @@ pub(crate) struct Operations {
     pending: BTreeMap<RequestId, Pending>,
     /// Maps a local caller's request id to its lookup id.
     callers: BTreeMap<RequestId, RequestId>,
+    /// The size of the operations in progress.
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -75,7 +80,7 @@ impl Operations {
             Some(OperationError::Busy)
         } else if ring.is_leaving() || ring.is_aside() {
             Some(OperationError::NotReady)
-        } else if ring.config().max_lookups <= self.callers.len() {
+        } else if ring.config().max_lookups <= self.callers.len() || BYTES_LIMIT <= self.bytes {
             Some(OperationError::Busy)
         } else if !ring.config().id_space().contains(operation.id) {
             Some(OperationError::LookupFailed)
@@ -90,6 +95,7 @@ impl Operations {
         let action = if is_write(&operation) { Action::Locate } else { operation.action.clone() };
         let first_step = Operation { action, key: operation.key.clone(), ..operation };
         let lookup = ring.route(first_step, mode);
+        self.bytes += operation.bytes();
         let pending = Pending {
             caller,
             operation,
@@ -260,6 +266,7 @@ impl Operations {
     fn remove(&mut self, lookup: RequestId, out: &mut Outbox<impl Node>) -> Option<Pending> {
         let pending = self.pending.remove(&lookup)?;
         self.callers.remove(&pending.caller);
+        self.bytes -= pending.operation.bytes();
         out.disarm(Timer::Deadline(pending.caller));
         out.disarm(Timer::Retry(lookup));
         Some(pending)

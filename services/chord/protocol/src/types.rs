@@ -158,6 +158,16 @@ pub struct Operation {
     pub action: Action,
 }
 
+impl Operation {
+    /// The size of its key and its value.
+    pub(crate) fn bytes(&self) -> usize {
+        let (Action::Save(value) | Action::Overwrite(value)) = &self.action else {
+            return self.key.len();
+        };
+        self.key.len() + value.len()
+    }
+}
+
 impl Debug for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let key = Text(&self.key);

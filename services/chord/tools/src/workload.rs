@@ -1,6 +1,7 @@
 //! The workload for `ensemble test chord`. Clients save, overwrite, remove and find the same keys
 //! through all nodes. Every value is unique, so we can tell which write a read saw.
 
+mod burst;
 mod checkers;
 
 use std::collections::BTreeSet;
@@ -123,6 +124,7 @@ const DEFAULT: Workload = Workload {
         is_target: |_| false,
         is_recovered: |views| parse_views(views).map(checks::is_recovered),
         fails_over: true,
+        burst: Some(&burst::BURST),
         is_timed: Some(|_| true),
         // A node is suspected after 2 s, and its lease ends at about the same time.
         timing: Timing {

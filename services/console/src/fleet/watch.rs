@@ -273,12 +273,13 @@ impl Watcher {
         }
     }
 
-    /// Reports the views, events and logs of the process until the stream ends.
+    /// Reports the views, events, logs and spans of the process until the stream ends.
     async fn observe(&self, channel: Channel) -> Result<(), Status> {
         let mut client =
             ObserveServiceClient::new(channel.clone()).max_decoding_message_size(MESSAGE_LIMIT);
         let interval_ms = Some(self.view_interval_ms);
-        let request = WatchRequest { interval_ms, traffic: true, logs: LogLevel::Debug.into() };
+        let logs = LogLevel::Debug.into();
+        let request = WatchRequest { interval_ms, traffic: true, logs, spans: true };
         let mut responses = client.watch(request).await?.into_inner();
         let mut is_identified = false;
         let mut lag = Lag::default();
@@ -314,6 +315,7 @@ impl Watcher {
                 Some(Payload::Waiting(text)) => Update::Waiting(truncate_text(text, EVENT_LIMIT)),
                 Some(Payload::Log(line)) => Update::Log(line),
                 Some(Payload::MissedLogs(lines)) => Update::MissedLogs(lines),
+                Some(Payload::Spans(batch)) => Update::Spans(batch),
                 Some(Payload::Ready(ready)) => {
                     self.update_health(|state| state.ready = Some(ready)).await;
                     continue;

@@ -1,5 +1,6 @@
 //! Records the causes of failures as events: injected faults, and processes starting and exiting.
 
+use chassis::client::channel::is_loopback;
 use chassis::client::inject::{Direction, Injection};
 
 use super::ClusterState;
@@ -49,6 +50,12 @@ impl ClusterState {
         let mut added = Vec::new();
         for node in self.nodes.values_mut() {
             let service = status.services.iter().find(|service| service.name == node.service);
+            let is_remote =
+                service.is_none() && node.process.is_none() && !is_loopback(&node.address);
+            if node.is_remote != is_remote {
+                node.is_remote = is_remote;
+                self.changed.insert(node.key.clone());
+            }
             let Some(process) = service.map(|service| service.process) else { continue };
             if node.process.is_none() {
                 added.push((node.started.unwrap_or(at), node.key.clone()));

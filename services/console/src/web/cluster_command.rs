@@ -116,26 +116,28 @@ fn operands(arguments: &[String]) -> Result<Vec<&str>> {
 pub(super) fn check_target(target: &str, nodes: &Nodes) -> Result<()> {
     let name = target.split_once(':').map_or(target, |(system, _)| system);
     let is_named = |node: &&Node| node.service == name || node.name == name || node.system == name;
-    let mut named = nodes.values().filter(is_named).peekable();
-    ensure!(named.peek().is_some(), "{name} is not a node or a running system; see {}", status());
-    ensure!(
-        named.all(|node| node.faults_on),
-        "fault injection is off for {name}; start it with ENSEMBLE_FAULTS=on"
-    );
-    Ok(())
+    let mut named: Vec<_> = nodes.values().filter(is_named).collect();
+    ensure!(!named.is_empty(), "{name} is not a node or a running system; see {}", status());
+    // The name of a system stands for its processes on this machine.
+    if named.iter().any(|node| !node.is_remote) {
+        named.retain(|node| !node.is_remote);
+    }
+    named.into_iter().try_for_each(Node::check_accepts_faults)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Checks a line in a cluster where only the overlay accepts faults.
+    /// Checks a line in a cluster where only E accepts faults, and A runs on another machine.
     fn check_line(line: &str) -> Result<()> {
-        let nodes = [("overlay", "overlay-e"), ("raft", "raft-1")].map(|(system, service)| {
+        let nodes = [("overlay", "overlay-a"), ("overlay", "overlay-e"), ("raft", "raft-1")];
+        let nodes = nodes.map(|(system, service)| {
             let node = Node {
                 system: system.to_owned(),
                 service: service.to_owned(),
-                faults_on: system == "overlay",
+                faults_on: service == "overlay-e",
+                is_remote: service == "overlay-a",
                 ..Node::default()
             };
             (service.to_owned(), node)
@@ -170,6 +172,7 @@ mod tests {
             ("down overlay all", "all is not a node"),
             ("kill --for=1 console", "console is not a node"),
             ("down raft --volumes", "injection is off"),
+            ("stop overlay-a", "runs on another machine"),
             ("down raft-1", "injection is off"),
             ("down raft:leader", "injection is off"),
             ("fault pause overlay-e,raft", "injection is off"),

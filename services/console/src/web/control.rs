@@ -27,15 +27,14 @@ pub(super) async fn inject_fault(
     State(console): State<Console>,
     Json(FaultRequest { node: key, fault }): Json<FaultRequest>,
 ) -> Response {
-    let target = |node: &Node| (node.service.clone(), node.address.clone(), node.faults_on);
+    let target =
+        |node: &Node| (node.service.clone(), node.address.clone(), node.check_accepts_faults());
     let node = console.state().nodes.get(&key).map(target);
-    let Some((service, address, faults_on)) = node else {
+    let Some((service, address, accepted)) = node else {
         return reject(StatusCode::NOT_FOUND, &format!("unknown node '{key}'"));
     };
-    if !faults_on {
-        let reason =
-            format!("fault injection is off for {service}; start it with ENSEMBLE_FAULTS=on");
-        return reject(StatusCode::BAD_GATEWAY, &reason);
+    if let Err(reason) = accepted {
+        return reject(StatusCode::BAD_GATEWAY, &reason.to_string());
     }
     // The time of the request, so that the fault is listed before its effects.
     let at = now();

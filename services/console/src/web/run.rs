@@ -35,7 +35,7 @@ use tracing::{Instrument as _, info_span};
 
 use super::{Console, QUEUE_TIMEOUT, cluster_command};
 use crate::limits::{quote_large_integers, truncate_text};
-use crate::messages::{Action, Health, Nodes};
+use crate::messages::{Action, Health, Nodes, Problem};
 
 /// The deadline of one request of a command, retries included.
 const DEADLINE: Duration = Duration::from_secs(15);
@@ -238,7 +238,7 @@ async fn execute(
     }
     let started = Instant::now();
     let mut last = Value::Null;
-    let mut failure = None;
+    let mut problem = None;
     let running = async {
         while let Some(output) = execution.next().await {
             match output {
@@ -250,9 +250,12 @@ async fn execute(
                 Output::Progress(text) => send(json!({ "progress": text })).await,
                 Output::Status(_) => (),
                 Output::Failure(error) => {
-                    send(json!({ "failure": error.to_string() })).await;
+                    let is_partial = error.incomplete.is_some();
+                    problem = Some(if is_partial { Problem::Incomplete } else { Problem::Failed });
+                    if !is_partial {
+                        send(json!({ "failure": error.to_string() })).await;
+                    }
                     record_failure(console, &request.system, &error);
-                    failure = Some(error.to_string());
                 }
             }
         }
@@ -266,14 +269,14 @@ async fn execute(
     let trace_id = Span::of(&span).ids().map(|(trace_id, _)| trace_id.to_string());
     // The span must not include the time in which the browser reads the last line.
     drop(span);
-    send(json!({ "done": { "took_us": took_us, "trace_id": trace_id } })).await;
+    send(json!({ "done": { "took_us": took_us, "trace_id": trace_id, "problem": problem } })).await;
     let panel = catalog::PANELS.iter().find(|panel| panel.system == request.system);
     let action = Action {
         started: started_at,
         at: now(),
         system: panel.map_or("", |panel| panel.system),
         text,
-        ok: failure.is_none(),
+        problem,
         response: last,
         trace_id,
     };
@@ -291,8 +294,8 @@ pub(super) fn record_failure(console: &Console, system: &str, failure: &Failure)
         let reason = format!("skipped, because {service} is unreachable");
         record_failed_connect(&address, SystemTime::now(), reason);
     }
-    let reason = match &failure.summary {
-        Some(summary) => summary.clone(),
+    let reason = match &failure.incomplete {
+        Some(missing) => missing.clone(),
         None if failure.reason.is_empty() => {
             format!("the command exited with code {}", failure.code)
         }

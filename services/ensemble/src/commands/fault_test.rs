@@ -59,6 +59,9 @@ pub(crate) struct Options {
     /// The number of nodes or workers [default: the system's standard size]
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["running", "kubernetes", "bug"])]
     nodes: Option<u32>,
+    /// Take the overlay's processes from this file, in the format of two_hosts_config.json
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["remote", "bug"])]
+    config: Option<PathBuf>,
     /// Test the algorithm as published, without our additions, to see which faults break it
     #[arg(long, conflicts_with = "bug")]
     textbook: bool,
@@ -66,7 +69,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "running")]
     quick: bool,
     /// The kinds of faults to inject [default: all that the system tolerates at its size, except
-    /// those that change its size]
+    /// those that change its size; overload only without --quick, --running and --textbook]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<FaultKind>,
     /// Run without faults, for comparison
@@ -139,6 +142,8 @@ impl Args for Arguments {
             let command = command.about(workload.about);
             let has_textbook = catalog::textbook(workload.system).is_some();
             let command = command.mut_arg("textbook", |textbook| textbook.hide(!has_textbook));
+            let has_config = catalog::config_files().any(|(name, _)| name == workload.system);
+            let command = command.mut_arg("config", |config| config.hide(!has_config));
             let is_ours_only = workload.at_endpoints.is_none();
             let command = command.mut_arg("endpoints", |endpoints| endpoints.hide(is_ours_only));
             let command = command.mut_arg("faults", |faults| faults.value_parser(kinds));
@@ -215,10 +220,14 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         let scalable = check_scalable(workload.system, &options, context);
         scalable.with_context(|| format!("--faults {}", kind.name()))?;
     }
+    let with_config = |context: &Context| {
+        context.with_config(options.config.as_deref(), &[workload.system.to_owned()])
+    };
     let mut test_run = if options.kubernetes {
         let pods = Pods::connect(workload, &options, &plan.kinds).await?;
         test(workload, &options, &plan, Arc::new(pods), &output, stop_signals()?).await?
     } else if options.running {
+        let context = &with_config(context)?;
         let signals = stop_signals()?;
         test_processes(workload, &options, &plan, context, Volumes::new(), &output, signals).await?
     } else {
@@ -230,7 +239,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             test_processes(workload, &options, &plan, context, volumes, &output, signals).await
         };
         let context = throwaway::prepare(&output.cluster(), plan.timing.settings, context)?;
-        throwaway::with_topology(workload.system, options.nodes, &context, work).await?
+        throwaway::with_topology(workload.system, options.nodes, &with_config(&context)?, work)
+            .await?
     };
     for (id, repair) in textbook.iter().flat_map(|textbook| textbook.repairs) {
         let failed = test_run.results.iter_mut().filter(|result| result.violation.is_some());
@@ -309,6 +319,10 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     };
     kinds.sort_unstable();
     kinds.dedup();
+    // A burst takes long, leaves much data behind, and is more than the papers' versions promise.
+    if options.faults.is_empty() && (options.quick || options.running || options.textbook) {
+        kinds.retain(|kind| *kind != FaultKind::Overload);
+    }
     if options.running {
         for harmful in [FaultKind::Wipe, FaultKind::Damage] {
             ensure!(
@@ -437,6 +451,7 @@ fn command_line(workload: &Workload, options: &Options, seed: u64) -> String {
     ];
     line.extend(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)));
     line.extend(options.nodes.iter().map(|nodes| format!(" --nodes {nodes}")));
+    line.extend(options.config.iter().map(|path| format!(" --config {}", path.display())));
     line.extend(options.namespace.iter().map(|name| format!(" --namespace {name}")));
     line.extend(options.certs.iter().map(|path| format!(" --certs {}", path.display())));
     if !options.endpoints.is_empty() {
@@ -468,12 +483,9 @@ mod tests {
     #[test]
     fn small_clusters_get_only_faults_that_they_can_have() {
         let mut schedule = Schedule::new(1, SHORT_FAULT, SHORT_FAULT);
-        // Only peers can have a bridge, and the overlay always has six of them.
+        // Only peers can have a bridge.
         let has_peers = |workload: &&&Workload| workload.nemesis.kinds.contains(&FaultKind::Bridge);
-        let workloads = catalog::WORKLOADS.iter().filter(has_peers);
-        for Workload { system, nemesis, .. } in
-            workloads.filter(|workload| workload.system != "overlay")
-        {
+        for Workload { system, nemesis, .. } in catalog::WORKLOADS.iter().filter(has_peers) {
             for nodes in 1..=5 {
                 for kind in nemesis.default_kinds() {
                     let groups = schedule.split(kind, vec![(); nodes], (nemesis.max_faulty)(nodes));

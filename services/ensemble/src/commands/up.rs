@@ -4,7 +4,6 @@ pub(super) mod add;
 mod detach;
 pub(super) mod temporary;
 
-use std::net::Ipv4Addr;
 use std::path::{PathBuf, absolute};
 use std::process::ExitCode;
 
@@ -72,15 +71,15 @@ pub(crate) struct Arguments {
     #[arg(long = "rm", conflicts_with = "tls")]
     pub(crate) is_temporary: bool,
     /// Take the overlay's processes from this file, in the format of two_hosts_config.json
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", overrides_with = "config")]
     pub(crate) config: Option<PathBuf>,
     /// Run only this host's processes, because the other hosts are other machines
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
-    /// The addresses of host 1, host 2 and so on, in the same order on every machine [default:
+    /// The IP addresses or names of host 1, host 2 and so on, the same on every machine [default:
     /// $HOST_1 $HOST_2 …, or else those in the overlay's configuration file]
-    #[arg(long, value_name = "IP", num_args = 1.., value_delimiter = ',', requires = "host")]
-    pub(crate) addresses: Vec<Ipv4Addr>,
+    #[arg(long, value_name = "HOST", num_args = 1.., value_delimiter = ',', requires = "host")]
+    pub(crate) addresses: Vec<String>,
     /// Run in the background, and return once all services are healthy
     #[arg(long, short)]
     pub(crate) detach: bool,
@@ -126,7 +125,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     let lock = directory.lock().await?;
     let temporary = Temporary::mark(&directory, &lock, arguments.is_temporary)?;
     if let Some(number) = arguments.host {
-        preflight::host(number, topology.host_address(number)?)?;
+        preflight::hosts(number, &topology)?;
     }
     preflight::wait_for_orphans(&directory).await;
     // In the background, the waiting parent has already cleared the directory and is reading the
@@ -171,11 +170,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
 fn with_config_and_addresses(arguments: &Arguments, context: &Context) -> Result<Context> {
     let mut context = context.with_config(arguments.config.as_deref(), &arguments.names)?;
     for (number, address) in (1..).zip(&arguments.addresses) {
-        ensure!(
-            !address.is_unspecified(),
-            "other machines cannot connect to {address}; pass host {number}'s own address"
-        );
-        context.environment.set(&host_variable(number), address.to_string());
+        context.environment.set(&host_variable(number), address.clone());
     }
     Ok(context)
 }

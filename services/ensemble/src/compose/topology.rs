@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
@@ -147,10 +148,13 @@ impl Topology {
     /// Returns the topology for `--host`. The hosts are then real machines, and have the addresses
     /// in the `--config` file unless the user has set others.
     pub(crate) fn with_real_hosts(mut self) -> Result<Self> {
-        for (number, address) in (1..).zip(&self.configured_hosts) {
-            if self.caller.get(&host_variable(number)).is_none() {
-                self.caller.set(&host_variable(number), address.clone());
-            }
+        for index in 0..self.host_numbers().len() {
+            let variable = host_variable(index as u32 + 1);
+            let configured = self.configured_hosts.get(index).map(String::as_str);
+            let Some(host) = self.caller.get(&variable).or(configured) else { continue };
+            // The topology appends a port to it.
+            let host = host.parse().map_or(host.to_owned(), |ip: Ipv6Addr| format!("[{ip}]"));
+            self.caller.set(&variable, host);
         }
         self.interpolated()
     }
@@ -563,6 +567,11 @@ impl Topology {
             };
             let others = names(nodes).into_iter().filter(|node| !is_service_on_loopback(node));
             *nodes = others.collect::<Vec<_>>().join(",");
+        }
+        if selection.host.is_some() && service.network_of().is_some() {
+            // Every machine's console shows this process, but only its own machine may break it.
+            environment.insert("ENSEMBLE_SHARE_SPANS".to_owned(), "on".to_owned());
+            environment.entry("ENSEMBLE_FAULTS".to_owned()).or_insert("local".to_owned());
         }
         // Unlike containers, child processes all have the same host name.
         environment.insert("ENSEMBLE_INSTANCE".to_owned(), name.to_owned());

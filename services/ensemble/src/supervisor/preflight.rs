@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
+use crate::compose::topology::Topology;
 use crate::supervisor::state::{ServiceState, StateDirectory, has_files};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -161,18 +162,48 @@ fn remedy(unit: &Unit, address: SocketAddr) -> String {
     variable.map_or_else(String::new, |used| format!("; set {} to another port", used.variable))
 }
 
-/// Checks that the address of a host belongs to this machine.
-pub(crate) fn host(number: u32, address: &str) -> Result<()> {
-    let parsed: IpAddr = address.parse().with_context(|| {
-        format!("host {number}: `{address}` is not an IP address; pass one with --addresses")
+/// Checks that the hosts can reach each other, and that host `own` is this machine.
+pub(crate) fn hosts(own: u32, topology: &Topology) -> Result<()> {
+    let mut hosts = Vec::new();
+    for number in topology.host_numbers().into_iter().filter_map(|number| number.parse().ok()) {
+        let address = topology.host_address(number)?;
+        hosts.push((number, address, resolve_host(number, address)?));
+    }
+    let has_network = hosts.iter().any(|(.., ip)| !ip.is_loopback());
+    for (number, address, ip) in hosts {
+        ensure!(
+            !(has_network && ip.is_loopback()),
+            "host {number}: {address} means the loopback address {ip} here, which other machines \
+             cannot reach; pass the hosts' IP addresses with --addresses on every machine, or \
+             correct the name in /etc/hosts"
+        );
+    }
+    host(own, topology.host_address(own)?)
+}
+
+/// Returns the IP address of a host, which is given as a name or as an address.
+pub(crate) fn resolve_host(number: u32, address: &str) -> Result<IpAddr> {
+    let found = format!("{address}:0").to_socket_addrs().ok().and_then(|mut found| found.next());
+    let found = found.with_context(|| {
+        format!("host {number}: cannot resolve `{address}`; pass IP addresses with --addresses")
     })?;
-    match UdpSocket::bind((parsed, 0)) {
+    ensure!(
+        !found.ip().is_unspecified(),
+        "other machines cannot connect to {address}; pass host {number}'s own address"
+    );
+    Ok(found.ip())
+}
+
+/// Checks that the address of a host belongs to this machine.
+fn host(number: u32, address: &str) -> Result<()> {
+    let ip = resolve_host(number, address)?;
+    match UdpSocket::bind((ip, 0)) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => bail!(
             "host {number} has the address {address}, which does not belong to this machine; \
              check --host, and pass the addresses of all hosts with --addresses, in the same order \
              on every machine. If no other machine has this address, add it with `{}`",
-            add_address_command(address)
+            add_address_command(&ip.to_string())
         ),
         Err(error) => Err(error).with_context(|| format!("host {number}: address {address}")),
     }
@@ -187,7 +218,7 @@ mod tests {
         host(1, "127.0.0.1").expect("loopback is here");
         let error = host(2, "192.0.2.1").expect_err("an address of another machine").to_string();
         assert!(error.contains("the addresses of all hosts with --addresses"), "{error}");
-        let error = host(2, "here").expect_err("no address");
-        assert!(error.to_string().contains("`here` is not an IP address"), "{error}");
+        let error = host(2, "no name").expect_err("no address");
+        assert!(error.to_string().contains("cannot resolve `no name`"), "{error}");
     }
 }

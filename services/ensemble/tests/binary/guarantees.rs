@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use fault_test::Workload;
+use fault_test::{FaultKind, Wave, Workload};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -29,6 +29,21 @@ fn every_other_system_passes_its_fault_test() {
     let others: Vec<_> =
         catalog::WORKLOADS.iter().filter(|workload| workload.system != FIRST).collect();
     four_at_once(&others, |workload| assert_passes(workload));
+}
+
+#[test]
+#[ignore = "takes five minutes; CI runs it with --ignored"]
+fn every_system_withstands_the_overload_that_the_guide_describes() {
+    let _turn = take_turn();
+    let guide = include_str!("../../../../docs/fault-tests.md");
+    for Workload { system, nemesis, .. } in catalog::WORKLOADS {
+        let burst = nemesis.burst.expect("every system has a burst");
+        let waves = burst.waves.iter().map(|Wave { count, what, .. }| format!("{count} {what}"));
+        let waves = waves.collect::<Vec<_>>().join("; ");
+        let row = format!("| {system} | {waves} | {} MiB |", burst.memory_mib);
+        assert!(guide.contains(&row), "docs/fault-tests.md lacks {row}");
+        pass(&Sandbox::new(), &["test", system, "--faults=overload", "--rate=5"]);
+    }
 }
 
 #[test]
@@ -115,7 +130,8 @@ fn assert_passes(workload: &Workload) {
     let read = |name| fs::read_to_string(directory.join(name)).expect(name);
     let results: Value = serde_json::from_str(&read("results.json")).expect("JSON");
     let faults = results["faults"].as_array().expect("a list");
-    for kind in workload.nemesis.default_kinds() {
+    let kinds = workload.nemesis.default_kinds().into_iter();
+    for kind in kinds.filter(|kind| *kind != FaultKind::Overload) {
         let took_effect =
             |fault: &Value| fault["kind"] == kind.name() && fault["problem"].is_null();
         assert!(faults.iter().any(took_effect), "{system}: no {kind:?} in {faults:?}");

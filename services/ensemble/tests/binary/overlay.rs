@@ -185,6 +185,9 @@ fn added_process_runs_without_a_rebuild() {
     assert_eq!(eventually("G takes part", has_g), 3);
     // Later commands use the cluster's copy of the file.
     fs::remove_file(sandbox.path().join("seven.json")).expect("removed");
+    let tested = sandbox.run(&words("test overlay --running --without-faults --for 1s"));
+    // On an overloaded machine, the test may be inconclusive.
+    assert!(matches!(tested.status.code(), Some(0 | 4)), "{tested:?}");
     assert!(sandbox.succeed(&["stop", "G"]).starts_with("overlay-g: stopped"));
     sandbox.succeed(&["up", "overlay", "--detach"]);
     eventually("G takes part again", has_g);
@@ -192,6 +195,8 @@ fn added_process_runs_without_a_rebuild() {
     config["processes"]["B"]["neighbors"] = json!(["A", "G", "C", "D"]);
     sandbox.write("seven.json", &config.to_string());
     sandbox.fail_with(&up, 1, "run `ensemble down overlay` first");
+    let test = words("test overlay --running --without-faults --config seven.json");
+    sandbox.fail_with(&test, 1, "B runs with another configuration file");
     config["processes"]["G"]["team"] = json!("pink");
     sandbox.write("seven.json", &config.to_string());
     sandbox.fail_with(&up, 1, "seven.json: G: it would get no work");

@@ -285,7 +285,11 @@ fn each_host_runs_its_processes_at_its_address() {
     two.up(&["overlay", "--host", "2"]);
     one.fail_with(&words("up --host 1 --addresses 127.0.0.2"), 1, "each of the 2 hosts");
     one.fail_with(&words("up --host 1 --addresses 0.0.0.0 127.0.0.3"), 1, "host 1's own address");
-    one.up(&words("--host 1 --addresses 127.0.0.2 127.0.0.3"));
+    // Like a name in /etc/hosts, this is 127.0.0.2 only to the system's resolver.
+    one.fail_with(&words("up --host 1 --addresses 0x7f000002 192.0.2.1"), 1, "/etc/hosts");
+    one.up(&words("--host 1 --addresses 0x7f000002 127.0.0.3"));
+    let warns = |sandbox: &Sandbox, name| sandbox.succeed(&["logs", name]).contains("/etc/hosts");
+    assert!(warns(&one, "A") && !warns(&two, "C"));
     let addresses = |sandbox: &Sandbox| -> Vec<String> {
         let services = sandbox.services().into_iter();
         services.map(|service| service["address"].as_str().expect("text").to_owned()).collect()

@@ -25,6 +25,28 @@ const HAVE_MOVED: &str = "
     return ['request', 'response'].every((kind) => [...window.flights].some(([dot, places]) =>
       places.size > 1 && dot.classList.contains(`flight-${kind}`)));";
 
+/// Draws other numbers of processes and hosts, and returns the edges that cross a third process.
+const CROSSINGS: &str = "
+    import('/panel/overlay/0/stage.js').then((stage) => (window.stage = stage));
+    return [[7, 1], [7, 2], [6, 6], [24, 3]].flatMap(([total, hosts]) => {
+      const nodes = Array.from({ length: total }, (_, n) => ({ name: `${n}`, address: 'a:1',
+        state: { host: 1 + (n % hosts), role: ['leader', 'team_leader'][n] ?? 'worker',
+          neighbors: [n % 4 ? 1 : 0, n - 1].map((other) => [`${other}`, true]) } }));
+      const area = { x: 400, width: 800, height: 400, rem: 16 };
+      const places = window.stage.place(nodes, area);
+      const backdrop = new window.stage.Backdrop();
+      backdrop.update({ nodes, area, places });
+      document.querySelector('#drawing svg').append(backdrop.element);
+      const crossing = [...backdrop.element.querySelectorAll('.edge > *')].filter((edge) => {
+        const along = (_, n) => edge.getPointAtLength((edge.getTotalLength() * n) / 100);
+        const points = Array.from({ length: 101 }, along);
+        const touches = (at) => points.some((p) => Math.hypot(p.x - at.x, p.y - at.y) < at.radius);
+        return [...places.values()].filter(touches).length !== 2;
+      });
+      backdrop.element.remove();
+      return crossing.map((edge) => edge.outerHTML);
+    });";
+
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     cluster.start_console(&[]);
     page.open(&cluster.console.address);
@@ -35,6 +57,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
            && document.querySelectorAll('#drawing .edge').length === 6;",
         &[],
     );
+    page.wait_until_empty("no edge crosses a process", CROSSINGS);
     forward(cluster, page);
     forward_with_faults(cluster, page);
     traces(page);
@@ -71,6 +94,12 @@ fn forward_with_faults(cluster: &Topology, page: &Page) {
     inject(cluster, &json!({ "node": "overlay/B", "fault": "partition", "peers": ["C"] }));
     page.expect("#drawing .wall[data-link='overlay/B>overlay/C']");
     page.command("overlay forward hello", "missing: C");
+    page.expect_text("#command-outcome .tag.warn", "incomplete");
+    page.expect_text("#overlay-feed", "(incomplete)");
+    assert_eq!(page.count("#command-output .error"), 0);
+    page.run_frames(2);
+    let hidden = page.run("return document.getElementById('command-output').scrollTop;", &[]);
+    assert_eq!(hidden, 0, "the result stays in view");
     inject(cluster, &json!({ "node": "overlay/B", "fault": "heal" }));
     page.expect_gone("#drawing .wall[data-link='overlay/B>overlay/C']");
     inject(cluster, &json!({ "node": "overlay/A", "fault": "partition", "peers": ["E"] }));

@@ -103,7 +103,9 @@ fn succeed(what: &str, attempt: impl Fn() -> Option<String>) {
 }
 
 fn printed_error(page: &Page) -> Option<String> {
-    let script = "return document.querySelector('#command-output .error')?.textContent ?? null;";
+    let script = "
+        const error = document.querySelector('#command-output .error');
+        return (error ?? document.querySelector('#command-outcome .tag'))?.textContent ?? null;";
     page.run(script, &[]).as_str().map(str::to_owned)
 }
 

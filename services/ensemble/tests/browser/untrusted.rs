@@ -80,7 +80,8 @@ fn hostile_history() -> Value {
     let guarantee = json!({ "id": TEXT, "system": TEXT, "title": TEXT, "passed": false, "since": 1,
         "checked": 1e308, "evidence": [TEXT, long, null, 7] });
     let event = json!({ "at": 2, "node": format!("raft/{TEXT}"), "text": TEXT });
-    let action = json!({ "at": 2, "system": "overlay", "text": TEXT, "ok": false, "trace_id": TEXT,
+    let action = json!({ "at": 2, "system": "overlay", "text": TEXT, "problem": TEXT,
+        "trace_id": TEXT,
         "response": { "visits": [{ "process": TEXT, "parent": TEXT }], "path": TEXT } });
     json!({
         "kind": "ensemble-console-history", "version": 3, "from": 1, "to": 3,

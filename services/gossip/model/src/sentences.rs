@@ -270,6 +270,7 @@ fn response(step: &Step) -> Option<Sentence> {
                 Rejection::MapFull => "its map is full",
                 Rejection::UnknownKey => "it does not know the key",
                 Rejection::ClockExhausted => "its clock is exhausted",
+                Rejection::Busy => "too many of its writes are still spreading",
             };
             let rule = if *rejection == Rejection::CatchingUp { CATCH_UP } else { REJECT };
             Some((format!("rejects it, because {reason}"), rule))

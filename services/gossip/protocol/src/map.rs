@@ -55,6 +55,9 @@ impl Gossip {
         let Some(next) = self.clock().checked_add(1) else {
             return out.notify(Notification::Rejected(request_id, Rejection::ClockExhausted));
         };
+        if !self.reports.make_room() {
+            return out.notify(Notification::Rejected(request_id, Rejection::Busy));
+        }
         // The wall clock orders writes whose authors are partitioned from each other.
         let time = self.group.me().started_ms + now.as_millis() as u64;
         let me = self.group.me().node;

@@ -169,6 +169,8 @@ pub enum Rejection {
     UnknownKey,
     /// A member has used the greatest possible time, so no write could win.
     ClockExhausted,
+    /// Too many writes of this node are still spreading.
+    Busy,
 }
 
 /// The identity of a process. If two processes have the same node id, the one with more `rejoins`

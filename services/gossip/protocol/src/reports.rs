@@ -16,7 +16,8 @@ use crate::follow_up::FOLLOW_UP_DELAY;
 use crate::rumor_mongering::HotRumor;
 use crate::{Gossip, Message, Notification, Receipt, Report, Spread, Timer, Version};
 
-/// The maximum number of rumors whose spread an author measures.
+/// The maximum number of rumors whose spread an author measures. While all their clients are still
+/// waiting, it rejects further writes, because the group is not keeping up.
 const SPREADS_LIMIT: usize = 64;
 /// How long an author waits for reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,6 +39,12 @@ impl Reports {
     /// The spread of the latest rumor of this node.
     pub(crate) fn latest(&self) -> Option<&Spread> {
         self.0.last_key_value().map(|(_, local)| &local.spread)
+    }
+
+    /// Forgets the oldest answered rumor if necessary. Returns whether there is room for a new one.
+    pub(crate) fn make_room(&mut self) -> bool {
+        self.0.len() < SPREADS_LIMIT
+            || self.0.extract_if(.., |_, local| local.request_id.is_none()).next().is_some()
     }
 
     pub(crate) fn spread_mut(&mut self, version: Version) -> Option<&mut Spread> {
@@ -70,12 +77,6 @@ impl Gossip {
             let me = version.author;
             spread.reached.insert(me, Receipt { from: me, round: 0, after_us: 0, sent: 0 });
             return out.notify(Notification::Published(request_id, spread));
-        }
-        if self.reports.0.len() >= SPREADS_LIMIT
-            && let Some(&oldest) = self.reports.0.keys().next()
-        {
-            self.reports.respond(oldest, out);
-            self.reports.0.remove(&oldest);
         }
         let local = LocalRumor { published_at: now, request_id: Some(request_id), spread };
         self.reports.0.insert(version, local);

@@ -193,6 +193,25 @@ fn assert_maps(group: &Simulator<Gossip>, keys: usize, tombstones: usize) {
 }
 
 #[test]
+fn write_of_a_burst_reaches_all_members_or_is_rejected() {
+    let mut group = joined_group(1, 3);
+    for burst in 1..=2 {
+        (0..100).for_each(|_| publish(&mut group, 1, None, "text"));
+        let mut rejections = Vec::new();
+        group.run_until(SECOND * (1 + 2 * burst), |_, step| {
+            for notification in step.notifications {
+                if let Notification::Published(_, spread) = notification {
+                    assert_eq!(spread.reached.len(), 3);
+                } else if let Notification::Rejected(_, rejection) = notification {
+                    rejections.push(rejection);
+                }
+            }
+        });
+        assert_eq!(rejections, [Rejection::Busy; 100 - 64]);
+    }
+}
+
+#[test]
 fn deleted_key_stays_deleted_when_a_removed_member_rejoins() {
     let mut group = joined_group(1, 3);
     publish(&mut group, 3, Some("key"), "old");
@@ -201,6 +220,7 @@ fn deleted_key_stays_deleted_when_a_removed_member_rejoins() {
     delete(&mut group, 1, "key");
     // Neither newer keys, nor time, nor restarts remove the tombstone.
     for number in 1..=MAP_LIMIT {
+        group.run_until(group.now() + SECOND / 50, |_, _| ());
         publish(&mut group, 1, Some(&number.to_string()), "");
     }
     assert_eq!(run(&mut group, 4_000), [Rejection::MapFull]);
@@ -326,7 +346,10 @@ fn restarted_member_gets_each_rumor_once_over_slow_links() {
     const RUMORS: usize = 1_000;
     for (seed, megabits) in [(0, 10), (1, 10), (2, 10), (3, 100)] {
         let mut group = joined_group(seed, 6);
-        (0..RUMORS).for_each(|_| publish(&mut group, 1, None, &"x".repeat(1_000)));
+        for _ in 0..RUMORS / 25 {
+            (0..25).for_each(|_| publish(&mut group, 1, None, &"x".repeat(1_000)));
+            group.run_until(group.now() + SECOND / 11, |_, _| ());
+        }
         group.run_until(SECOND * 5, |_, _| ());
         let latency = SECOND / 25;
         group.set_fault_profile(FaultProfile {

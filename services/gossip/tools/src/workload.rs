@@ -3,6 +3,7 @@
 //! and which other members it declares down. `rumor_checkers.rs` and `membership_checkers.rs` check
 //! the history, and `textbook.rs` checks the weaker guarantees of plain rumor mongering.
 
+mod burst;
 mod membership_checkers;
 mod monitor;
 mod rumor_checkers;
@@ -115,6 +116,7 @@ const DEFAULT: Workload = Workload {
         },
         // Deleting a missing key has an unknown outcome even in a healthy group.
         is_timed: Some(|operation| operation.name != "delete"),
+        burst: Some(&burst::BURST),
         timing: Timing::with_long_fault(Duration::from_secs(12)),
         quick_timing: Timing::with_long_fault(Duration::from_secs(6)),
         ..NemesisConfig::of_processes("gossip-node")

@@ -25,8 +25,8 @@ pub mod telemetry;
 
 pub use self::base::random::{secret, seed};
 pub use self::base::settings::{
-    CommonSettings, Environment, LogFormat, PlainSetting, Setting, Settings, Variable, check_range,
-    resolve,
+    CommonSettings, Environment, FaultAccess, LogFormat, PlainSetting, Setting, Settings, Variable,
+    check_range, resolve,
 };
 pub use self::base::shutdown::Shutdown;
 pub use self::base::tls::Tls;

@@ -27,6 +27,7 @@
 //! - `deadline.rs`: parses `grpc-timeout`.
 //! - `metrics_port.rs`: a port for Prometheus, without access to the data.
 //! - `overload.rs`: rejects connections beyond the limit.
+//! - `pacing.rs`: keeps a burst of calls from delaying the other tasks.
 //! - `slow_start.rs`: explains why a role is slow to start serving.
 
 mod authority;
@@ -44,6 +45,7 @@ mod metrics_port;
 pub(crate) mod middleware;
 mod observe;
 mod overload;
+mod pacing;
 mod reflection;
 mod rights;
 pub(crate) mod routes;

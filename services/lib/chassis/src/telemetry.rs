@@ -44,6 +44,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use anyhow::Context as _;
+use axum::body::Bytes;
 use opentelemetry::KeyValue;
 use opentelemetry::global::BoxedTracer;
 use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
@@ -52,6 +53,7 @@ use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
 use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use serde_json::Value;
+use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use self::export::Providers;
@@ -185,6 +187,11 @@ impl Telemetry {
     /// Passes each span of the console to `store` as soon as it ends. Other roles ignore this.
     pub fn store_own_spans(&self, store: impl Fn(ResourceSpans) + Send + Sync + 'static) {
         self.providers.store_own_spans(Box::new(store));
+    }
+
+    /// Returns the channel of encoded spans, which is silent without `ENSEMBLE_SHARE_SPANS`.
+    pub(crate) fn shared_spans(&self) -> broadcast::Sender<Bytes> {
+        self.providers.shared_spans.clone()
     }
 
     /// Starts the span of a call, if the call is sampled. `parent` comes from its headers.

@@ -74,8 +74,8 @@ pub struct Failure {
     pub reason: String,
     /// What the user can do about it, if anything.
     pub remedy: String,
-    /// What the responses have reported instead of a reason, for the command's trace.
-    pub summary: Option<String>,
+    /// What the response lacks, if the command has a partial result instead of none.
+    pub incomplete: Option<String>,
     /// The exit code of the process.
     pub code: u8,
     /// No node could be reached, so perhaps none is running.
@@ -88,7 +88,7 @@ impl Failure {
         Self {
             reason: reason.into(),
             remedy: String::new(),
-            summary: None,
+            incomplete: None,
             code: 1,
             unreachable: false,
         }

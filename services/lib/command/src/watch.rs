@@ -70,6 +70,7 @@ pub async fn watch(
                 | Payload::Log(_)
                 | Payload::MissedLogs(_)
                 | Payload::Ready(_)
+                | Payload::Spans(_)
                 | Payload::Waiting(_),
             )
             | None => continue,

@@ -172,8 +172,9 @@ impl Client {
         self.recorder.is_size_changing
     }
 
-    /// Whether the test is timing requests for a slow fault. Meanwhile, a client must not begin
-    /// anything that holds up the others or undoes the fault, such as a leadership transfer.
+    /// Whether the test is timing requests for a slow fault or a burst. Meanwhile, a client must
+    /// not begin anything that holds up the others or undoes the fault, such as a leadership
+    /// transfer.
     pub fn is_measuring_latency(&self) -> bool {
         self.recorder.is_measuring_latency.load(Ordering::Relaxed)
     }

@@ -6,6 +6,7 @@ use history::{FaultKind, Operation};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::burst::Burst;
 use crate::sizes::MinimumSize;
 
 /// The faults that a system tolerates, and how the nemesis injects them.
@@ -13,7 +14,7 @@ use crate::sizes::MinimumSize;
 pub struct NemesisConfig {
     /// The role of the target nodes, such as `chord-node`, or a system for all its roles.
     pub role: &'static str,
-    /// The faults of a default run, apart from `slow`, which [`Self::is_timed`] adds.
+    /// The faults of a default run, apart from those of [`Self::is_timed`] and [`Self::burst`].
     pub kinds: &'static [FaultKind],
     /// The faults and guarantees that do not apply to a small cluster.
     pub minimum_sizes: &'static [MinimumSize],
@@ -33,6 +34,8 @@ pub struct NemesisConfig {
     /// Selects the operations that must succeed quickly at the healthy nodes while one node is
     /// slow. A system that makes no such promise has `None`, and gets no slow fault.
     pub is_timed: Option<fn(&Operation) -> bool>,
+    /// The requests of the overload fault.
+    pub burst: Option<&'static Burst>,
     /// The timing of a default run.
     pub timing: Timing,
     /// The timing of a run with `--quick`, in which the nodes have shorter timeouts.
@@ -76,6 +79,7 @@ impl NemesisConfig {
             is_recovered: |_| Ok(true),
             fails_over: false,
             is_timed: None,
+            burst: None,
             timing: Timing::with_long_fault(Duration::from_secs(5)),
             quick_timing: Timing::with_long_fault(Duration::from_millis(1_500)),
         }
@@ -83,7 +87,9 @@ impl NemesisConfig {
 
     /// All faults of a default run.
     pub fn default_kinds(&self) -> Vec<FaultKind> {
-        self.kinds.iter().copied().chain(self.is_timed.map(|_| FaultKind::Slow)).collect()
+        let slow = self.is_timed.map(|_| FaultKind::Slow);
+        let overload = self.burst.map(|_| FaultKind::Overload);
+        self.kinds.iter().copied().chain(slow).chain(overload).collect()
     }
 
     /// Returns the size that a fault needs, if the cluster is smaller than that.

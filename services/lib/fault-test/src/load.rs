@@ -69,6 +69,11 @@ impl Load {
         Self { recorder, frontend, clients: running, stop, final_client }
     }
 
+    /// Creates a client that does no work of the workload.
+    pub(crate) fn idle_client(&mut self) -> Client {
+        self.final_client.fork()
+    }
+
     /// Waits until this many operations that begin from now on have succeeded.
     pub async fn progress(&self, operations: usize) {
         let since = self.recorder.elapsed_us();

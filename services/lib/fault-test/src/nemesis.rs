@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use chassis::client::inject::{self, Injection};
-use chassis::platform::Signal;
+use chassis::platform::{Signal, Usage};
 use command::{Failure, Frontend, Node};
 use history::{Fault, FaultKind};
 use tokio::task::JoinSet;
@@ -57,6 +57,11 @@ pub trait Cluster: Send + Sync {
     /// A service's data directories, unless they hold a user's data, which a test must not touch.
     fn volumes(&self, _service: &str) -> Vec<PathBuf> {
         Vec::new()
+    }
+
+    /// What a service's process has used, if the operating system tells.
+    fn usage(&self, _service: &str) -> Option<Usage> {
+        None
     }
 
     /// Starts a service that is down, or waits until its deleted pod is replaced.
@@ -153,7 +158,7 @@ impl Nemesis<'_> {
         groups
     }
 
-    async fn begin(&mut self, kind: FaultKind, duration: Duration) {
+    pub(crate) async fn begin(&mut self, kind: FaultKind, duration: Duration) {
         let groups = self.choose(kind);
         self.begin_at(kind, &groups, duration).await;
     }
@@ -234,6 +239,8 @@ impl Nemesis<'_> {
             FaultKind::Scale | FaultKind::UnsafeRemoval | FaultKind::Move => {
                 self.resize(kind).await
             }
+            // The test sends the requests.
+            FaultKind::Overload => Ok(()),
             FaultKind::Duplication => Err(anyhow!("real connections cannot duplicate messages")),
         }
     }

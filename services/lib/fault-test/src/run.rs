@@ -3,13 +3,14 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use command::{Failure, Panel};
 use history::{CheckResult, Fault, FaultKind, Violation};
 use tokio::time::{sleep, timeout};
 
-use crate::Workload;
+use crate::burst::{BurstCheck, Target};
 use crate::faults::Timing;
 use crate::load::Load;
 use crate::nemesis::{Cluster, Nemesis};
@@ -18,6 +19,7 @@ use crate::recorder::{Recorder, microseconds};
 use crate::schedule::{Episode, Schedule};
 use crate::slow_node::SlowNodeCheck;
 use crate::test_run::TestRun;
+use crate::{Client, Workload};
 
 /// The longest wait for a healed system to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,7 +63,7 @@ pub struct Options {
 pub enum Progress {
     /// The number of operations so far.
     Operations(usize),
-    /// A fault begins or, if it has a problem, has had no effect.
+    /// A fault begins, a burst has ended, or a fault with a problem has had no effect.
     Fault(Fault),
     /// All faults are healed.
     Healed,
@@ -107,7 +109,7 @@ pub async fn run(
         resized: None,
         scale_failure: None,
     };
-    let mut test = Test::new(workload, options, size, nemesis);
+    let mut test = Test::new(workload, options, size, nemesis, load.idle_client());
     let mut interrupted = std::pin::pin!(interrupted);
     let end = tokio::select! {
         () = &mut interrupted => Ok(true),
@@ -208,6 +210,9 @@ struct Test<'a> {
     /// The first fault during which they have not.
     outage: Option<String>,
     slow_node: SlowNodeCheck<'a>,
+    bursts: BurstCheck,
+    /// The system, and a client from which those of the bursts are forked.
+    system: (&'static str, Client),
 }
 
 impl<'a> Test<'a> {
@@ -216,9 +221,20 @@ impl<'a> Test<'a> {
         options: &'a Options,
         size: usize,
         nemesis: Nemesis<'a>,
+        client: Client,
     ) -> Self {
         let slow_node = SlowNodeCheck::new(workload, nemesis.recorder.clone());
-        Self { options, size, nemesis, stuck: None, failovers: 0, outage: None, slow_node }
+        Self {
+            options,
+            size,
+            nemesis,
+            stuck: None,
+            failovers: 0,
+            outage: None,
+            slow_node,
+            bursts: BurstCheck::default(),
+            system: (workload.system, client),
+        }
     }
 
     fn is_promised(&self, guarantee: &str) -> bool {
@@ -262,6 +278,8 @@ impl<'a> Test<'a> {
         for episode in self.nemesis.schedule.round(kinds) {
             let has_recovered = if episode.kind == FaultKind::Slow {
                 self.run_slow_episode(episode).await
+            } else if episode.kind == FaultKind::Overload {
+                self.run_overload_episode(episode).await
             } else {
                 self.run_episode(episode).await
             };
@@ -309,6 +327,29 @@ impl<'a> Test<'a> {
             self.slow_node.record(&self.nemesis.faults[index], slow, dead);
         }
         self.slow_node.stop_clients().await;
+        self.recover().await
+    }
+
+    async fn run_overload_episode(&mut self, episode: Episode) -> bool {
+        sleep(episode.pause).await;
+        self.nemesis.begin(FaultKind::Overload, episode.duration).await;
+        let cluster = &*self.nemesis.cluster;
+        let (system, client) = &mut self.system;
+        let target = Target {
+            burst: self.nemesis.config.burst.expect("the system supports the fault"),
+            cluster,
+            services: cluster.frontend().nodes(system).into_iter().map(|it| it.service).collect(),
+            client: client.fork(),
+        };
+        let is_measuring = &self.nemesis.recorder.is_measuring_latency;
+        is_measuring.store(true, Ordering::Relaxed);
+        let summary = self.bursts.run(target).await;
+        is_measuring.store(false, Ordering::Relaxed);
+        if let Some(fault) = self.nemesis.faults.last_mut().filter(|_| !summary.is_empty()) {
+            fault.description = summary;
+            (self.nemesis.on_fault)(fault);
+        }
+        self.nemesis.heal().await;
         self.recover().await
     }
 
@@ -404,10 +445,12 @@ impl<'a> Test<'a> {
         let _ = timeout(SETTLE_TIMEOUT, waiting).await;
     }
 
-    /// Returns the results of the slow node and recovery checks, if they apply, and the faults.
+    /// Returns the results of the checks that all systems share, and the faults.
     fn finish(self) -> (Vec<CheckResult>, Vec<Fault>) {
         let has_slow_fault = self.options.kinds.contains(&FaultKind::Slow);
         let mut results = Vec::from_iter(has_slow_fault.then(|| self.slow_node.result()));
+        let has_overload = self.options.kinds.contains(&FaultKind::Overload);
+        results.extend(has_overload.then(|| self.bursts.result()));
         let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
         let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
         let title = "The system recovers from every fault";

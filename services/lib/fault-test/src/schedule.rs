@@ -158,7 +158,8 @@ impl Schedule {
             | FaultKind::RestartAll
             | FaultKind::PowerLoss
             | FaultKind::Damage
-            | FaultKind::Move => count,
+            | FaultKind::Move
+            | FaultKind::Overload => count,
             // These depend on the numbers of the nodes, so the nemesis chooses them itself.
             FaultKind::Scale | FaultKind::UnsafeRemoval => 0,
             FaultKind::Stall | FaultKind::Slow => 1,
@@ -210,6 +211,7 @@ impl<T> Groups<T> {
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
             _ if kind == FaultKind::Slow => format!("{left}, {}", self.slow_link),
             _ if kind == FaultKind::Damage => format!("a file of {}", list(&self.hit[..1])),
+            _ if kind == FaultKind::Overload => "a burst of requests".to_owned(),
             _ if kind == FaultKind::Scale => "nodes leave and join".to_owned(),
             _ if kind == FaultKind::UnsafeRemoval => "node 3, while node 2 of 3 is dead".to_owned(),
             _ => left,

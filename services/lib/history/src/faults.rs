@@ -44,6 +44,8 @@ pub enum FaultKind {
     Bandwidth,
     /// Slows one node's links by up to 5 s each way, until the other nodes have been timed
     Slow,
+    /// Sends a burst of the most numerous and the largest requests that the system allows
+    Overload,
     /// Duplicates 30% of some nodes' messages
     Duplication,
     /// Removes and adds nodes with `ensemble scale`, killing that command at random points

@@ -18,10 +18,15 @@ export const control = (verb, name) => change("/control", { verb, name });
 /** Turns the console's example requests on or off. */
 export const switchTraffic = (isOn) => postJson("/traffic", { is_on: isOn });
 
+/** Says where to break a node that runs on another machine. */
+export const otherMachine = ({ service, host }) =>
+  `${service} runs on another machine. Use the console on ${host}.`;
+
 /** Explains why a node cannot accept faults right now, or returns "" if it can. */
 export function faultsUnavailable(app, node) {
   if (!app.live) return "You are viewing the past. Go live to inject faults.";
   if (node.faults_on) return "";
+  if (node.is_remote) return otherMachine(node);
   return app.state.supervised
     ? `Fault injection is disabled for ${node.service}. Start its system with ENSEMBLE_FAULTS=on.`
     : `Fault injection is disabled for ${node.service}. To enable it under Docker Compose, run: ` +

@@ -4,6 +4,9 @@
 import { NoResponseError, atMostOnce, fetchJson, stream } from "./http.js";
 import { list, record, text } from "./values.js";
 
+/** The failure of a command whose output already says what went wrong. */
+export class ReportedFailure extends Error {}
+
 /** Every system with its title, its script and the forms of its commands, by name. */
 export async function fetchDefinitions() {
   const found = list(await fetchJson("/systems")).map(record);
@@ -27,7 +30,8 @@ export async function run(system, words, options = {}) {
       if (output.done) isDone = true;
       onOutput(output);
     });
-    if (failure !== null) throw new Error(failure || "The command failed.");
+    if (failure === "") throw new ReportedFailure("The command failed.");
+    if (failure !== null) throw new Error(failure);
     if (!isDone) throw new NoResponseError("The connection to the console was lost.");
   };
   await (isQuiet ? send({}) : atMostOnce(send));

@@ -49,6 +49,7 @@ function node(raw) {
     // The short form of the service, for drawings.
     label: suffix === name.toLowerCase() ? name : suffix,
     process: text(given.process),
+    is_remote: given.is_remote === true,
     has_peers: given.has_peers === true,
     address: text(given.address),
     host: text(given.host, "unknown host"),
@@ -166,7 +167,7 @@ export function applyFrame(state, raw) {
         started: number(action.started, number(action.at, next.at)),
         isCause: true,
         text: text(action.text),
-        ok: action.ok !== false,
+        problem: text(action.problem),
         traceId: text(action.trace_id) || null,
         system: text(action.system),
         response: record(action.response),

@@ -98,6 +98,8 @@ pub struct ConfigFile {
     /// Replaces the system's services in a flattened Compose document with those in the text of
     /// such a file. Returns the addresses that the file gives to `host-1`, `host-2` and so on.
     pub apply: fn(&str, &mut Value) -> anyhow::Result<Vec<String>>,
+    /// Returns the warnings about the text of such a file.
+    pub warnings: fn(&str) -> Vec<String>,
 }
 
 /// Returns the warnings to print after a role has started with these settings.

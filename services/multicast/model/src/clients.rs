@@ -87,7 +87,7 @@ impl Clients {
             && self.waiting_for(*id).is_some()
         {
             self.unconfirmed.remove(&id.author);
-        } else if let Notification::Rejected(id) = notification
+        } else if let Notification::Rejected(id) | Notification::Busy(id) = notification
             && let Some(last) = self.unconfirmed.get_mut(&id.author)
         {
             last.attempt.take_if(|(at, _)| *at == node && last.post.id() == *id);
@@ -120,7 +120,8 @@ pub(crate) fn serve(
             continue;
         }
         run.request(node, &words)?;
-        let outcomes = [Notification::Confirmed(post), Notification::Rejected(post)];
+        let outcomes = [Notification::Confirmed, Notification::Rejected, Notification::Busy]
+            .map(|it| it(post));
         run.wait_for(deadline, |_, event| outcomes.contains(event).then_some(()))?;
         if run.model().clients.waiting_for(post).is_none() {
             return Ok(true);

@@ -206,6 +206,7 @@ impl Invariants {
                     return Err(MAJORITY.violated(format!("{node} believes it is running twice")));
                 }
                 Notification::Rejected(_)
+                | Notification::Busy(_)
                 | Notification::Received(..)
                 | Notification::PhaseChanged(_)
                 | Notification::Discovered(..) => (),

@@ -412,7 +412,9 @@ fn deliveries(step: &Step) -> Option<Sentence> {
 }
 
 fn rejections(step: &Step) -> Option<Sentence> {
-    let is_rejected = step.notifications().any(|event| matches!(event, Notification::Rejected(_)));
+    let is_rejected = step
+        .notifications()
+        .any(|event| matches!(event, Notification::Rejected(_) | Notification::Busy(_)));
     let is_request = matches!(step.trigger, Trigger::Request(_));
     let rule = if is_request { REJECT_NEW } else { REJECT_UNCONFIRMED };
     is_rejected.then(|| Sentence::new("tells its client to retry", rule))

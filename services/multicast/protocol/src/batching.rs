@@ -20,13 +20,17 @@ use crate::{MAX_POST_BYTES, Multicast};
 const MAX_BATCH_BYTES: usize = MAX_POST_BYTES;
 /// The maximum number of posts that wait for the next batch.
 const MAX_UNSENT_POSTS: usize = 1024;
+/// The maximum size of those posts, in bytes. Every later post has to wait for them.
+const MAX_UNSENT_BYTES: usize = 1 << 20;
 /// The maximum number of this node's batches that are sent and not yet delivered.
 const WINDOW: usize = 8;
 
 impl Multicast {
     /// Keeps a post for the next batch, which is sent once the driver has no more input.
     pub(crate) fn add_to_batch(&mut self, post: Post, out: &mut Outbox<Self>) {
-        if self.accept(&post, self.unsent.len() < MAX_UNSENT_POSTS, out) {
+        let has_room = self.unsent.len() < MAX_UNSENT_POSTS && self.unsent_bytes < MAX_UNSENT_BYTES;
+        if self.accept(&post, has_room, out) {
+            self.unsent_bytes += post.size();
             self.unsent.push_back(post);
             out.arm(Timer::Flush, Duration::ZERO);
         }
@@ -65,6 +69,7 @@ impl Multicast {
             size += post.size();
             posts.is_empty() || size <= MAX_BATCH_BYTES
         }) {
+            self.unsent_bytes -= post.size();
             posts.push(post);
         }
         let content = Content::of_posts(posts);

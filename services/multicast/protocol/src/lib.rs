@@ -154,8 +154,9 @@ pub struct Multicast {
     /// Whether this node owes the other members an acknowledgement.
     must_acknowledge: bool,
 
-    /// Local posts that are not in a batch yet.
+    /// Local posts that are not in a batch yet, and their size.
     unsent: VecDeque<Post>,
+    unsent_bytes: usize,
     /// Local posts that are neither confirmed nor rejected yet.
     unconfirmed: BTreeSet<PostId>,
 
@@ -191,6 +192,7 @@ impl Multicast {
             sent: Clock::default(),
             must_acknowledge: false,
             unsent: VecDeque::new(),
+            unsent_bytes: 0,
             unconfirmed: BTreeSet::new(),
             history: History::new(config.history_limit),
             authors: BTreeMap::new(),

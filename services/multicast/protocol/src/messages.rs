@@ -372,7 +372,8 @@ pub enum Timer {
 /// A request from the local process.
 #[derive(Debug)]
 pub enum Request {
-    /// Multicasts a post. [`Notification::Confirmed`] or [`Notification::Rejected`] follows.
+    /// Multicasts a post. [`Notification::Confirmed`], [`Notification::Rejected`] or
+    /// [`Notification::Busy`] follows.
     Send(Post),
     /// Leaves the configuration, unless this node is an initial member. [`Notification::MayStop`]
     /// follows.
@@ -405,6 +406,8 @@ pub enum Notification {
     Confirmed(PostId),
     /// This local post may be lost. It is safe to retry it, even through another node.
     Rejected(PostId),
+    /// The node has no room for this local post, and has not multicast it.
+    Busy(PostId),
     /// The membership state has changed.
     PhaseChanged(Phase),
     /// Another process has run as the same node. This one has left its view, and joins again.

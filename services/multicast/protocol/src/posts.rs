@@ -18,8 +18,11 @@ impl Multicast {
         if self.was_delivered(id) {
             out.notify(Notification::Confirmed(id));
             false
-        } else if !has_room || post.size() > MAX_POST_BYTES {
+        } else if post.size() > MAX_POST_BYTES {
             out.notify(Notification::Rejected(id));
+            false
+        } else if !has_room {
+            out.notify(Notification::Busy(id));
             false
         } else {
             self.unconfirmed.insert(id)
@@ -76,6 +79,7 @@ impl Multicast {
     /// Rejects all unconfirmed local posts, because they may never be delivered.
     pub(crate) fn reject_unconfirmed(&mut self, out: &mut Outbox<Self>) {
         self.unsent.clear();
+        self.unsent_bytes = 0;
         while let Some(post) = self.unconfirmed.pop_first() {
             out.notify(Notification::Rejected(post));
         }

@@ -1,6 +1,7 @@
 //! The workload of `ensemble test multicast`: clients send texts, while a watch at each node
 //! records what that node delivers. `checkers.rs` compares the sequences.
 
+mod burst;
 mod checkers;
 
 use std::time::Duration;
@@ -114,6 +115,7 @@ const DEFAULT: Workload = Workload {
             let has_all = |view: &Status| view.members.len() == views.len();
             Ok(parse_views(views)?.iter().all(|view| has_all(view) && view.phase == Phase::Member))
         },
+        burst: Some(&burst::BURST),
         is_timed: Some(|_| true),
         // Longer than the 10 s for which all sends may fail.
         timing: Timing::with_long_fault(Duration::from_secs(13)),

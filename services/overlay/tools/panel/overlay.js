@@ -4,7 +4,7 @@ import { fetchJson } from "/page/http.js";
 import { element, setText } from "/page/dom.js";
 import { HOP_MS } from "/page/flights.js";
 import { span, truncate, words } from "/page/format.js";
-import { extent, path, tree } from "/page/spans.js";
+import { path, tree } from "/page/spans.js";
 import { list, number, record, text } from "/page/values.js";
 
 export * from "./stage.js";
@@ -68,7 +68,8 @@ export function observe(scene, before) {
   if (traced && traced.at <= now && traced.at > number(at)) {
     const names = truncate(traced.steps.map(([, name]) => name).join(", "), 60);
     scene.hops = traced.steps;
-    scene.summary = `The last request took ${span(traced.took)} through ${names}.`;
+    const rest = traced.isWhole ? "" : " Its trace lacks a part of the path.";
+    scene.summary = `The last request took ${span(traced.took)} through ${names}.${rest}`;
   } else {
     scene.hops = hops(response);
     scene.summary = response ? `${summarize(response)} ${explain(response)}` : INTRODUCTION;
@@ -127,11 +128,15 @@ class Traces {
         return [name(from), name(to), level];
       });
     if (steps.length === 0) return;
-    const { from: at, took } = extent(spans);
+    // The root is measured by one clock, while the clocks of two machines may disagree.
+    const { start: at, took } = spans[0];
+    const isReceived = (call) => spans.some((each) => each.parent === call.id);
+    const isWhole = spans.filter((each) => each.kind === "client" && !each.error).every(isReceived);
     // An earlier request's trace can be completed later, if one of its spans arrives late.
-    if (!this.traced || this.traced.at <= at) this.traced = { at, took, steps };
+    if (!this.traced || this.traced.at <= at) this.traced = { at, took, steps, isWhole };
+    if (!isWhole) this.seen.delete(id);
     // The first list has only old traces, which are not animated.
-    if (this.hasPolled) animate(scene, steps);
+    if (isWhole && this.hasPolled) animate(scene, steps);
   }
 }
 

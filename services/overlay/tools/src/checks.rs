@@ -129,7 +129,7 @@ fn within_limits(view: &View) -> Option<anyhow::Result<()>> {
 }
 
 /// Reads the configuration of a process from its view.
-fn configuration(view: View) -> anyhow::Result<Process> {
+pub(crate) fn configuration(view: View) -> anyhow::Result<Process> {
     let team = Team::ALL.into_iter().find(|team| team.name() == view.team);
     Ok(Process {
         id: view.id,

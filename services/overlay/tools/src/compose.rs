@@ -13,7 +13,11 @@ use overlay_protocol::Role;
 use serde_json::{Map, Value, json};
 use system::ConfigFile;
 
-pub(crate) const CONFIG_FILE: ConfigFile = ConfigFile { setting: "OVERLAY_CONFIG", apply };
+pub(crate) const CONFIG_FILE: ConfigFile = ConfigFile {
+    setting: "OVERLAY_CONFIG",
+    apply,
+    warnings: |text| Config::parse(text).map(|config| config.warnings).unwrap_or_default(),
+};
 
 /// Under Docker, host N has the address 192.168.1.N, and Docker hands out those from 128 on.
 const HOST_LIMIT: usize = 127;

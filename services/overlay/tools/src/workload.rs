@@ -1,14 +1,17 @@
 //! The workload for `ensemble test overlay`. Clients send work to the leader, and each request must
 //! get a correct response in which only faulty processes are missing.
 
+mod burst;
 mod checkers;
+mod setup;
 
 use std::time::Duration;
 
 use clap::ValueEnum as _;
+use command::Node;
 use fault_test::{
-    Client, Failure, FaultKind, InKubernetes, NemesisConfig, PendingOperation, Timing, Workload,
-    parse_views,
+    Client, Failure, FaultKind, InKubernetes, MinimumSize, NemesisConfig, PendingOperation, Timing,
+    Workload, parse_views,
 };
 use overlay::client::{self, Error};
 use overlay_protocol::View;
@@ -18,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::checkers::{TEXTS, Text};
+use self::setup::Setup;
 use crate::choices::{Operation, Team};
 
 /// The deadline of a request, at which the leader returns a partial result.
@@ -40,13 +44,14 @@ pub(crate) static WORKLOAD: Workload = Workload {
     limits: &[
         (
             "overlay/responses",
-            "The leader must not be killed or paused. A full queue responds with an error",
+            "The leader must not be killed or paused. An overloaded leader responds with a \
+             rejection",
         ),
         ("overlay/missing-reported", "Processes behind a missing one are not named"),
         (
             "overlay/only-faulty-missing",
-            "A process also counts as faulty if it is at its request limit, is too slow for the \
-             deadline, or pauses for OVERLAY_FAILURE_TIMEOUT_MS",
+            "A process also counts as faulty if it is too slow for the deadline even without \
+             other requests, or pauses for OVERLAY_FAILURE_TIMEOUT_MS",
         ),
         (
             "overlay/correct-result",
@@ -69,7 +74,9 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::Loss,
             FaultKind::Bandwidth,
         ],
+        minimum_sizes: &[MinimumSize::LINKS, MinimumSize::BRIDGE],
         max_faulty: |nodes| nodes / 2,
+        burst: Some(&burst::BURST),
         is_recovered: |views| Ok(parse_views(views)?.iter().all(reaches_all_neighbors)),
         // The longest timeout is that of a request without a deadline. A view shows the end of a
         // fault after one heartbeat in each direction.
@@ -94,7 +101,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
     limits: &[
         ("overlay/responses", "No process stalls or goes silent, and no message is lost"),
         ("overlay/missing-reported", "Processes behind a missing one are not named"),
-        ("overlay/only-faulty-missing", "No earlier fault has left requests waiting forever"),
+        ("overlay/only-faulty-missing", "None"),
         ("overlay/correct-result", "An incomplete count covers only the processed parts"),
         ("overlay/limits", "None"),
     ],
@@ -102,31 +109,23 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
 };
 
 /// The guarantees that the spec's algorithm loses under faults, and what restores them.
-pub(crate) const REPAIRS: &[(&str, &str)] = &[
-    (
-        "overlay/responses",
-        "With deadlines, a process responds with a partial result instead of waiting forever. See \
+pub(crate) const REPAIRS: &[(&str, &str)] = &[(
+    "overlay/responses",
+    "With deadlines, a process responds with a partial result instead of waiting forever. See \
          `ensemble simulate overlay --lesson deadline`.",
-    ),
-    (
-        "overlay/only-faulty-missing",
-        "Deadlines and cancellation free the slots of requests that are stuck, so that a healthy \
-         process doesn't stay busy. See `ensemble simulate overlay --lesson deadline`.",
-    ),
-];
+)];
 
 /// The input of an operation.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Request {
+    /// The id of the leader that gets the request.
+    leader: String,
     operation: Operation,
     team: Team,
     /// Identifies the payload, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     words: Option<u64>,
 }
-
-/// A request in which every process takes part.
-const ROLL_CALL: Request = Request { operation: Operation::Process, team: Team::Both, words: None };
 
 /// The fields of a response that the checkers read. A part is an offset and a length.
 #[derive(Default, Serialize, Deserialize)]
@@ -146,12 +145,24 @@ fn reaches_all_neighbors(view: &View) -> bool {
     view.neighbors.iter().all(|(_, is_alive)| *is_alive)
 }
 
+/// The leader to which a client sends its requests. Several leaders share the clients.
+fn leader(client: &Client) -> Node {
+    let leaders = client.nodes("overlay-leader");
+    let own = leaders.iter().cycle().nth(client.number as usize);
+    own.cloned().unwrap_or_else(|| Node::at(""))
+}
+
 async fn connect(client: &Client) -> anyhow::Result<client::Client> {
-    let leader = client.addresses("overlay-leader").into_iter().next().unwrap_or_default();
-    client::Client::connect(&client.connector(), &leader, MARGIN).await
+    client::Client::connect(&client.connector(), &leader(client).address, MARGIN).await
 }
 
 async fn run_client(mut client: Client) -> Result<(), Failure> {
+    let setup = Setup::of(&client);
+    if client.number == 0 {
+        setup.record(&client).await?;
+    }
+    let leader_id = leader(&client).id;
+    let teams = setup.teams(&leader_id)?;
     // The processes need a moment to connect to each other after they start.
     wait_until_complete(&mut client, |_| None).await;
     let mut connection = None;
@@ -168,8 +179,8 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
         let random = &mut client.random;
         let Text { words, text, .. } = TEXTS.choose(random).expect("there are texts");
         let operation = *Operation::value_variants().choose(random).expect("there are operations");
-        let team = *Team::value_variants().choose(random).expect("there are teams");
-        let request = Request { operation, team, words: Some(*words) };
+        let team = *teams.choose(random).expect("there are teams");
+        let request = Request { leader: leader_id.clone(), operation, team, words: Some(*words) };
         let call = client.begin("forward", request);
         let leader = match connection.clone() {
             Some(leader) => Ok(leader),
@@ -178,7 +189,7 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
         match leader {
             Ok(leader) => {
                 connection = Some(leader.clone());
-                requests.spawn(record(call, forward(leader, request, text)));
+                requests.spawn(record(call, forward(leader, operation, team, text)));
             }
             Err(error) => call.unknown(error),
         }
@@ -189,7 +200,8 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
 
 async fn forward(
     leader: client::Client,
-    Request { operation, team, .. }: Request,
+    operation: Operation,
+    team: Team,
     text: &str,
 ) -> Result<client::Response, Error> {
     leader.forward_with_margin(text.into(), operation.into(), team.into(), DEADLINE, MARGIN).await
@@ -200,14 +212,9 @@ async fn record(
     call: PendingOperation,
     response: impl Future<Output = Result<client::Response, Error>>,
 ) -> bool {
-    let began = Instant::now();
     match response.await {
         Ok(response) => call.succeeded(summary(response)),
         Err(error @ Error::Exhausted(_)) => call.failed(error),
-        // The leader responds like this to a request that was still queued at its deadline.
-        Err(Error::Expired) if began.elapsed() < DEADLINE + MARGIN / 2 => {
-            call.failed("the deadline passed in the queue");
-        }
         Err(error) => {
             call.unknown(error);
             return false;
@@ -234,7 +241,9 @@ fn summary(response: client::Response) -> Summary {
 /// Records requests until all processes take part again, so that the checkers notice one that
 /// stays missing.
 async fn finish(mut client: Client) -> Result<(), Failure> {
-    wait_until_complete(&mut client, |client| Some(client.begin("forward", ROLL_CALL))).await;
+    let leader = leader(&client).id;
+    let request = Request { leader, operation: Operation::Process, team: Team::Both, words: None };
+    wait_until_complete(&mut client, |client| Some(client.begin("forward", &request))).await;
     Ok(())
 }
 
@@ -249,7 +258,7 @@ async fn wait_until_complete(
         let Ok(leader) = connect(client).await else { continue };
         let call = begin(client);
         let response = async {
-            let response = forward(leader, ROLL_CALL, "").await;
+            let response = forward(leader, Operation::Process, Team::Both, "").await;
             response.inspect(|response| is_complete = response.missing.is_empty())
         };
         match call {

@@ -2,6 +2,7 @@
 //! another follows the results, so that the checkers can compare both ends of the pipeline. The
 //! remaining clients send numbers directly to the workers.
 
+mod burst;
 mod checkers;
 
 use std::io::{self, Write as _};
@@ -87,6 +88,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         is_recovered: |views| Ok(is_recovered(&parse_views(views)?)),
         fails_over: false,
         is_timed: None,
+        burst: Some(&burst::BURST),
         // A long fault exceeds the 10 s of a legacy node, and the longest pause of the results.
         timing: Timing {
             settings: &[INTERVAL],
@@ -213,20 +215,28 @@ async fn assign(mut client: Client) -> Result<(), Failure> {
         let number = client.random.random::<i64>().to_string();
         let (worker, address) = workers.choose(&mut client.random).expect("there is at least one");
         let call = client.begin("assign", Assignment { number: &number, worker: &worker.service });
-        let exchange = async {
-            let mut stream = TcpStream::connect(address).await?;
-            let mut square = String::new();
-            stream.write_all(format!("{number}\n").as_bytes()).await?;
-            stream.read_to_string(&mut square).await?;
-            io::Result::Ok(square)
-        };
         // Workers are stateless, so a failed request has no effect.
-        match timeout(WORKER_TIMEOUT, exchange).await {
+        match timeout(WORKER_TIMEOUT, request_square(address, &number)).await {
             Ok(Ok(square)) if square.is_empty() => call.failed("the worker closed the connection"),
+            Ok(Ok(response)) if is_rejection(&response) => call.failed(response.trim()),
             Ok(Ok(square)) => call.succeeded(Squared { square }),
             Ok(Err(error)) => call.failed(error),
             Err(_) => call.failed("the worker did not respond in time"),
         }
     }
     Ok(())
+}
+
+/// Returns the response of the worker at this address.
+async fn request_square(address: &str, number: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    let mut response = String::new();
+    stream.write_all(format!("{number}\n").as_bytes()).await?;
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
+}
+
+/// Whether a worker has responded that it has no room for the client or for its number.
+fn is_rejection(response: &str) -> bool {
+    response.contains("; retry later")
 }

@@ -40,7 +40,7 @@ impl LoadClient for Generator {
             (format!("18446744073709551629 sleep={work_ms}"), "is probably prime")
         };
         let response = client.request(&line).await?;
-        ensure!(response == expected, "'{line}' got the wrong response {response:?}");
+        ensure!(response == expected, "'{line}' got the response {response:?}");
         self.connection = Some(client);
         Ok(())
     }

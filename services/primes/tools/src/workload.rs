@@ -2,12 +2,13 @@
 //! correct response is known. The checkers share no code with the server, so they can catch a bug
 //! in its algorithm.
 
+mod burst;
 mod numbers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use fault_test::{
     CheckResult, Client, Failure, History, InKubernetes, NemesisConfig, Operation, Workload,
     check_progress,
@@ -40,7 +41,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ),
         ("primes/busy-workers", "None"),
     ],
-    nemesis: NemesisConfig::of_processes("primes"),
+    nemesis: NemesisConfig { burst: Some(&burst::BURST), ..NemesisConfig::of_processes("primes") },
     at_endpoints: None,
     in_kubernetes: InKubernetes::Unsupported {
         reason: "its clients use a TCP port that the test does not forward",
@@ -83,7 +84,9 @@ async fn send_request(client: &mut Client, address: &str, connection: &mut Optio
             Some(server) => server,
             None => connection.insert(client::Client::connect(address, DEADLINE).await?),
         };
-        server.request(&line).await
+        let response = server.request(&line).await?;
+        ensure!(!is_rejection(&response), response);
+        Ok(response)
     };
     match exchange.await {
         Ok(response) => operation.succeeded(response),
@@ -94,6 +97,11 @@ async fn send_request(client: &mut Client, address: &str, connection: &mut Optio
             *connection = None;
         }
     }
+}
+
+/// Whether the server has responded that it has no room for the client or for its request.
+fn is_rejection(response: &str) -> bool {
+    response.starts_with("error: ") && response.contains("; retry later")
 }
 
 fn check_correctness(history: &History) -> CheckResult {

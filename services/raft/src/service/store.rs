@@ -7,11 +7,11 @@ use chassis::{excerpt, log_limited};
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::session_service_server::SessionService;
 use protocol::RequestId;
-use raft_protocol::{ConfChange, Error, Route};
+use raft_protocol::{ConfChange, Error, Route, StateMachine as _};
 use raft_store::replicated::Request;
 use raft_store::{
     Action, Command, KeyRange, Operation, Output, Query, Revision, SessionId, SessionSequence,
-    StoreResponse,
+    Store, StoreResponse,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -30,6 +30,9 @@ const REQUIRE_LEADER_KEY: &str = "hasleader";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a request that requires a leader waits for one. An election takes less.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);
+/// What a waiting command counts in addition to its data, in bytes. Small commands then fit in the
+/// queue of a link too.
+const CALL_BYTES: usize = 8 << 10;
 /// The time between two attempts, unless the leader changes earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -152,6 +155,11 @@ impl Service {
         let command = Command { session_sequence, quota_bytes, ..command.into() };
         let request = |id, route| Request::Propose(id, command.clone(), route);
         let mut proposal = self.0.metrics.start_proposal();
+        let bytes = CALL_BYTES + Store::command_bytes(&command);
+        let Ok(_permit) = self.0.command_bytes.try_acquire_many(bytes as u32) else {
+            self.0.metrics.count_error(&Error::Busy);
+            return Err(self.error_status(Error::Busy, Route::Forward));
+        };
         let response = self.submit(routing, request).await;
         // A redirect isn't a failure, because the client then sends the command to the leader.
         proposal.has_failed = response.as_ref().is_err_and(|status| !is_redirect(status));

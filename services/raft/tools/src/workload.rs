@@ -18,6 +18,7 @@
 //! Operations on the shared keys call a key's `mod_revision` its version, as the linearizability
 //! checker's model does.
 
+mod burst;
 mod calls;
 mod copies;
 mod external;
@@ -140,6 +141,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         is_recovered: |views| Ok(has_one_leader(&parse_views(views)?)),
         // The clients fail over themselves, which `progress` checks.
         fails_over: false,
+        burst: Some(&burst::BURST),
         is_timed: Some(|_| true),
         // With a short log, a node that was down for a few seconds needs a snapshot. A long fault
         // exceeds the 10 s that a request, a watch or an outage may take.

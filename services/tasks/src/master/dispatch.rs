@@ -22,11 +22,6 @@ const PREFETCH_PER_SLOT: usize = 8;
 const _: () =
     assert!(PREFETCH_TIMEOUT.as_millis() > (PREFETCH_PER_SLOT as u128 - 1) * SHORT_TASK_MS as u128);
 
-fn is_large(Assignment { spec, .. }: &Assignment) -> bool {
-    let texts = [&spec.cmd, &spec.input].into_iter().chain(&spec.argv).chain(spec.env.values());
-    LARGE_TASK_BYTES <= texts.map(String::len).sum()
-}
-
 /// A connected worker, as it appears in a master's view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WorkerView {
@@ -271,7 +266,8 @@ impl Sessions {
                     self.turn += 1;
                     session.last_turn = self.turn;
                     session.running += leased.len();
-                    session.has_large_tasks = leased.iter().any(is_large);
+                    session.has_large_tasks =
+                        leased.iter().any(|task| LARGE_TASK_BYTES <= task.spec.size());
                     *ready -= leased.len();
                     assignments.push((session_id, leased));
                 }

@@ -52,6 +52,7 @@ impl From<Error> for Problem {
             }
             Error::NotFound(_) => Self::new(StatusCode::NOT_FOUND, detail),
             Error::Conflict(_) => Self::new(StatusCode::CONFLICT, detail),
+            Error::Busy => Self::new(StatusCode::TOO_MANY_REQUESTS, detail),
             Error::Database(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
     }

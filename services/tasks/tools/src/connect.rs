@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chassis::client::channel::Connector;
 use command::Frontend;
 use tasks::TokenSource;
 use tasks::client::Client;
@@ -12,11 +13,17 @@ pub(crate) fn connect(
     masters: &[String],
     deadline: Duration,
 ) -> anyhow::Result<Client> {
+    let (connector, token) = credentials(frontend)?;
+    Client::new(connector, masters, deadline, token.as_deref())
+}
+
+/// Returns a connector that is safe for the API token, and that token.
+pub(crate) fn credentials(frontend: &dyn Frontend) -> anyhow::Result<(Connector, Option<String>)> {
     let token = TokenSource::from_settings(|name| frontend.setting(name)).read()?;
     let mut connector = frontend.connector().clone();
     // While a master is down, another user could take its port and read the token.
     if frontend.has_own_processes() {
         connector = connector.to_own_user();
     }
-    Client::new(connector, masters, deadline, token.as_deref())
+    Ok((connector, token))
 }

@@ -3,6 +3,7 @@
 //! With `--textbook`, `broadcast.rs` checks that every worker has written to the journal.
 
 mod broadcast;
+mod burst;
 mod checkers;
 mod journal;
 mod records;
@@ -74,6 +75,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
     ],
     nemesis: NemesisConfig {
         max_faulty: |nodes| nodes / 2,
+        burst: Some(&burst::BURST),
         is_recovered: |views| Ok(is_recovered(&parse_views(views)?)),
         // A master waits for one and a half leases, and checks them once per second.
         timing: Timing {

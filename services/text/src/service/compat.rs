@@ -25,8 +25,8 @@ impl Reverse for Service {
         &self,
         request: Request<compat::ReverseText>,
     ) -> Result<Response<compat::ReversedText>, Status> {
-        let message = self.reverse_text(&request.get_ref().text).await?;
-        Ok(Response::new(compat::ReversedText { message }))
+        let response = self.reverse_text(request.into_inner().text).await?;
+        Ok(response.map(|message| compat::ReversedText { message }))
     }
 }
 
@@ -36,9 +36,9 @@ impl Split for Service {
         &self,
         request: Request<compat::SplitText>,
     ) -> Result<Response<compat::SplitParts>, Status> {
-        let compat::SplitText { text, delim } = request.get_ref();
-        let parts = self.split_text(text, "delim", delim).await?;
-        Ok(Response::new(compat::SplitParts { number: parts.len() as i32, parts }))
+        let compat::SplitText { text, delim } = request.into_inner();
+        let response = self.split_text(text, "delim", delim).await?;
+        Ok(response.map(|parts| compat::SplitParts { number: parts.len() as i32, parts }))
     }
 }
 

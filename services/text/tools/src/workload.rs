@@ -4,6 +4,8 @@
 //! made by joining the expected parts. The checkers therefore share no code with the server, and
 //! can catch a bug in its algorithms.
 
+mod burst;
+
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -46,7 +48,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             "A request has neither outcome if the server crashes while handling it",
         ),
     ],
-    nemesis: NemesisConfig::of_processes("text"),
+    nemesis: NemesisConfig { burst: Some(&burst::BURST), ..NemesisConfig::of_processes("text") },
     at_endpoints: None,
     in_kubernetes: InKubernetes::Supported { side_effects: "It stores nothing." },
 };

@@ -1,6 +1,7 @@
 //! The workload for `ensemble test tokenring`. Clients compete for the lock and record how long
 //! they believe they hold it.
 
+mod burst;
 mod checkers;
 mod wrapper;
 
@@ -122,6 +123,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         // A request for a held lock fails in a healthy ring too, so there is another checker.
         fails_over: false,
         is_timed: Some(|operation| operation.name == "lock" && operation.input["try"] == false),
+        burst: Some(&burst::BURST),
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing {
             settings: &[("TOKENRING_HEARTBEAT_MS", "150"), ("TOKENRING_TOKEN_TIMEOUT_MS", "1500")],

@@ -219,7 +219,10 @@ impl Server {
             "began a transfer of {} for {peer}",
             self.label(&name)
         );
-        Ok(self.endpoint.start(Connection::new(local_id, incoming.peer, name, transfer, content)))
+        let mut connection = Connection::new(local_id, incoming.peer, name, transfer, content);
+        // This first sample tells older handshakes from newer ones.
+        connection.progress_at(self.endpoint.now());
+        Ok(self.endpoint.start(connection))
     }
 
     /// Evicts another transfer if the server is full.
@@ -230,15 +233,25 @@ impl Server {
             return Ok(());
         }
         let mut counts = BTreeMap::from([(host, 0)]);
-        for connection in self.endpoint.connections.values() {
+        let mut handshakes = Vec::new();
+        for (local_id, connection) in &mut self.endpoint.connections {
             *counts.entry(connection.peer.address.ip()).or_default() += 1;
+            if !connection.is_address_validated {
+                handshakes.push((connection.progress_at(now), *local_id));
+            }
         }
+        // The older half of the handshakes may finish. An evicted client tries again, so the
+        // clients of a burst would otherwise evict each other forever.
+        handshakes.sort_unstable();
+        let newer = handshakes.split_off(handshakes.len().div_ceil(2));
         let rank = |(local_id, connection): (&u64, &mut Connection)| {
             let count = counts[&connection.peer.address.ip()];
             let progress_at = connection.progress_at(now);
             let reason = match connection {
                 Connection { is_done: true, .. } => Eviction::Done,
-                Connection { is_address_validated: false, .. } => Eviction::Unvalidated,
+                _ if newer.binary_search(&(progress_at, *local_id)).is_ok() => {
+                    Eviction::Unvalidated
+                }
                 _ if progress_at + STALL_TIMEOUT <= now => Eviction::Stalled,
                 _ if count >= counts[&host] + 2 => Eviction::Unfair,
                 _ => return None,

@@ -1,6 +1,7 @@
 //! The workload for `ensemble test transfer`. Clients upload and download a few files using both
 //! protocols, and interrupt and resume some of the transfers.
 
+mod burst;
 mod checkers;
 mod legacy;
 
@@ -73,6 +74,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         // in stop-and-wait.
         timing: Timing::with_long_fault(Duration::from_secs(11)),
         quick_timing: Timing::with_long_fault(Duration::from_secs(3)),
+        burst: Some(&burst::BURST),
         ..NemesisConfig::of_processes("transfer")
     },
     at_endpoints: None,
@@ -260,13 +262,18 @@ fn run(
                 bail!("the transfer did not finish within {DEADLINE:?}")
             }
             // The test has more clients than the server has sessions.
-            Err(error) if error.to_string().ends_with("try again later") => {
+            Err(error) if is_full(&error) => {
                 #[expect(clippy::disallowed_methods, reason = "retries until a deadline")]
                 std::thread::sleep(RETRY_INTERVAL);
             }
             result => return result,
         }
     }
+}
+
+/// Whether the server has rejected a transfer because it has no free session.
+fn is_full(error: &anyhow::Error) -> bool {
+    error.to_string().ends_with("try again later")
 }
 
 fn is_interrupted(result: &anyhow::Result<()>) -> bool {

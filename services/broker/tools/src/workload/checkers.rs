@@ -3,7 +3,7 @@
 
 use anyhow::anyhow;
 use broker::SHUTTING_DOWN;
-use fault_test::{CheckResult, History, Operation, Violation};
+use fault_test::{CheckResult, FaultKind, History, Operation, Violation};
 use serde::Deserialize as _;
 
 use super::Arguments;
@@ -84,7 +84,9 @@ fn overtaking(history: &History, index: usize) -> Vec<usize> {
 /// because of a fault or a slow worker.
 fn is_within_limit(history: &History, request: &Operation, reason: &str) -> bool {
     let mut faults = history.faults.iter().filter(|fault| {
-        fault.began_us <= request.ended_us && request.began_us <= fault.recovered_us
+        fault.kind != FaultKind::Overload
+            && fault.began_us <= request.ended_us
+            && request.began_us <= fault.recovered_us
     });
     if reason.starts_with(DISCONNECTED) || reason.ends_with(SHUTTING_DOWN) {
         return faults.any(|fault| fault.nodes.iter().any(|node| node == "broker"));
@@ -102,7 +104,7 @@ fn is_within_limit(history: &History, request: &Operation, reason: &str) -> bool
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{Fault, FaultKind, Outcome, Verdict};
+    use fault_test::{Fault, Outcome, Verdict};
     use serde_json::json;
 
     use super::*;

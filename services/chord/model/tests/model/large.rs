@@ -38,7 +38,8 @@ impl Cluster {
         let first = NodeId(random.random());
         let make = move |me: NodeId, _, seed| {
             let contacts = if me == first { Vec::new() } else { vec![peer(first.0)] };
-            let config = Config { replicas, ..Config::new(peer(me.0), BITS) };
+            // The tests send their requests in large batches.
+            let config = Config { replicas, max_lookups: 4_096, ..Config::new(peer(me.0), BITS) };
             Chord::new(config, contacts, StdRng::seed_from_u64(seed))
         };
         let mut simulator = Simulator::new(seed, [first], make);

@@ -1,7 +1,8 @@
 //! Tests rings in which all links are slow or lossy, so that no single node is to blame.
 
 use chord_protocol::{
-    Action, Chord, Config, Event, Id, Message, Mode, Notification, Request, StoredNode,
+    Action, Chord, Config, Event, Id, Message, Mode, Notification, OperationError, Request,
+    StoredNode, VALUE_LIMIT,
 };
 use protocol::{NodeId, RequestId};
 use rand::SeedableRng as _;
@@ -26,7 +27,7 @@ pub(crate) fn full_ring(seed: u64, nodes: &[u64], value_bytes: usize) -> Simulat
     for id in 0..32 {
         let save = operation(Id(id), b"key".as_slice(), Action::Save(vec![7; value_bytes].into()));
         let save = Request::Execute(RequestId(id), save, Mode::Iterative, ms(5_000));
-        ring.request(NodeId(nodes[0]), save);
+        ring.request(NodeId(nodes[id as usize % nodes.len()]), save);
     }
     ring.run_until(ms(22_000), |_, _| ());
     ring
@@ -55,6 +56,30 @@ fn hand_over_sends_each_key_once() {
         // In a ring of five, every node has every key.
         let sent = ring.counts().bytes as f64 / (32 * VALUE_BYTES) as f64;
         assert!((1.0..1.3).contains(&sent), "the links carried {sent:.2} times the data");
+    }
+}
+
+#[test]
+fn large_saves_are_rejected_before_they_fill_a_link() {
+    let mut ring = full_ring(0, &[2, 10, 18, 26], 1);
+    for _ in 0..2 {
+        for id in 0..32 {
+            let action = Action::Overwrite(vec![7; VALUE_LIMIT].into());
+            let save = operation(Id(id), b"key".as_slice(), action);
+            ring.request(
+                NodeId(2),
+                Request::Execute(RequestId(id), save, Mode::Iterative, ms(900)),
+            );
+        }
+        let mut errors = Vec::new();
+        ring.run_until(ring.now() + ms(1_000), |_, step| {
+            for notification in step.notifications {
+                if let Notification::Completed(_, Err(error)) = notification {
+                    errors.push(error);
+                }
+            }
+        });
+        assert_eq!(errors, [OperationError::Busy; 32 - 4]);
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use chassis::client::inject::Injection;
-use chassis::platform::{Signal, send_signal};
+use chassis::platform::{Signal, Usage, send_signal};
 use command::{Frontend, Node};
 use fault_test::{Cluster, FaultKind, Scalable, Work};
 use tokio::time::timeout;
@@ -38,6 +38,7 @@ pub(super) struct Processes {
 
 impl Processes {
     pub(super) async fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
+        let context = &context.with_config_as_setting();
         let terminal = Arc::new(Terminal::with_timeout(OPERATION_TIMEOUT, system, context).await?);
         ensure!(
             !terminal.nodes(system).is_empty(),
@@ -122,6 +123,10 @@ impl Cluster for Processes {
 
     fn volumes(&self, service: &str) -> Vec<PathBuf> {
         self.volumes.get(service).into_iter().flatten().cloned().collect()
+    }
+
+    fn usage(&self, service: &str) -> Option<Usage> {
+        Usage::of(self.pid(service)?)
     }
 
     fn start(&self, service: &str) -> Work {

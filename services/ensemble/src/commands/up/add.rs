@@ -55,9 +55,9 @@ pub(crate) async fn run(
     let assign = async |wanted| assign_ports(directory, wanted).await;
     let resized = topology.with_sizes(&sizes)?;
     let mut plan = super::plan(resized, &selection, Conflict::Replace, assign).await?;
-    let own_address = state.host.map(|number| topology.host_address(number)).transpose()?;
-    let is_in_use =
-        |ip: &str| state.services.iter().any(|service| ip.parse() == Ok(service.address.ip()));
+    let resolve = |number| preflight::resolve_host(number, topology.host_address(number)?);
+    let own_address = state.host.map(resolve).transpose()?;
+    let is_in_use = |ip| state.services.iter().any(|service| service.address.ip() == ip);
     ensure!(
         plan.remote == state.remote && own_address.is_none_or(is_in_use),
         "the running cluster's hosts have other addresses or ports; pass the same --addresses and \

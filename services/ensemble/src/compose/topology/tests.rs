@@ -340,7 +340,7 @@ fn faults_are_on_only_on_loopback() {
     let selection = Selection { host: Some(1), ..Selection::default() };
     let mut plan = topology.plan(&selection).expect("a plan");
     topology.settings().apply(&mut plan.units, Conflict::Replace).expect("valid");
-    assert_eq!(faults(nodes(&plan)[0]), None);
+    assert_eq!(faults(nodes(&plan)[0]).as_deref(), Some("local"));
     assert!(!nodes(&plan)[0].environment.contains_key("ENSEMBLE_ALL_INTERFACES"));
 }
 

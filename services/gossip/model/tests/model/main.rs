@@ -125,7 +125,9 @@ fn no_key_is_lost_if_both_sides_of_a_partition_fill_the_map() -> Result<(), Stop
     let mut group = joined_group("nodes=2")?;
     group.execute("partition n2")?;
     for number in 0..=MAP_LIMIT {
-        group.execute(&format!("request n1 set a{number} 1; request n2 set b{number} 1"))?;
+        group.execute(&format!(
+            "run 20ms; request n1 set a{number} 1; request n2 set b{number} 1"
+        ))?;
     }
     assert_eq!(count_rejections(&mut group, 10)?, 2);
     group.execute("heal; run 20s; request n1 set more 1")?;
@@ -138,11 +140,11 @@ fn no_key_is_lost_if_both_sides_of_a_partition_fill_the_map() -> Result<(), Stop
 fn anti_entropy_converges_with_more_than_a_batch_of_tombstones() -> Result<(), Stop> {
     let mut group = joined_group("nodes=2")?;
     for key in 0..600 {
-        group.execute(&format!("request n1 set {key} 1"))?;
+        group.execute(&format!("request n1 set {key} 1; run 1ms"))?;
     }
     group.execute("run 5s; partition n2")?;
     for key in 0..600 {
-        group.execute(&format!("request n{} delete {key}", 1 + key % 2))?;
+        group.execute(&format!("request n{} delete {key}; run 10ms", 1 + key % 2))?;
     }
     group.execute("run 10s; heal; run 20s")?;
     assert_maps(&group, 0, 600);

@@ -73,7 +73,7 @@ fn has_cause(history: &History, stalls: &[Stall], members: &[&str], at_us: u64) 
     for (node, time) in stalls.iter().filter(|(_, time)| is_recent(time.start, time.end)) {
         *stalled.entry(*node).or_default() += time.end - time.start;
     }
-    !others.is_empty()
+    others.iter().any(|fault| fault.kind != FaultKind::Overload)
         || members.iter().any(|member| was_killed(member))
         || stalled.iter().any(|(node, total_us)| SUSPICION_US <= *total_us && !was_killed(node))
 }

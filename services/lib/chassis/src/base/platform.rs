@@ -9,6 +9,7 @@ pub mod local_socket;
 mod port_owner;
 #[cfg(unix)]
 mod unix;
+mod usage;
 #[cfg(windows)]
 mod windows;
 
@@ -16,6 +17,7 @@ pub(crate) use self::port_owner::PeerUser;
 pub use self::port_owner::{PortOwner, has_listener, lists_connections};
 #[cfg(unix)]
 pub use self::unix::*;
+pub use self::usage::Usage;
 #[cfg(windows)]
 pub use self::windows::*;
 

@@ -122,6 +122,20 @@ pub enum LogFormat {
 
 impl PlainSetting for LogFormat {}
 
+/// Who may inject faults into a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FaultAccess {
+    /// Anyone who can reach its port.
+    On,
+    /// Only clients on its own machine.
+    Local,
+    /// Nobody.
+    Off,
+}
+
+impl PlainSetting for FaultAccess {}
+
 settings! {
     /// The settings that all roles share.
     pub struct CommonSettings from "ENSEMBLE_" {
@@ -142,6 +156,9 @@ settings! {
         /// The URL at which the console receives traces over OTLP/gRPC: `http://HOST:PORT`, or
         /// `https://HOST:PORT` for mutual TLS. Your own collector still receives them too.
         console_url: Option<String> = "",
+        /// Send traces to every console that observes this process, instead of to
+        /// ENSEMBLE_CONSOLE_URL. Anyone who can read the process's log can then read its spans too.
+        share_spans: bool = "off",
         /// The `service.instance.id` in this process's telemetry, such as `raft-1`. Set it to
         /// `hostname` to use the name of the host or container. The default is a random id.
         instance: Option<String> = "",
@@ -158,9 +175,10 @@ settings! {
         /// Accept unencrypted connections as well as TLS, so that you can turn TLS on or off in a
         /// running system one process at a time.
         tls_optional: bool = "off",
-        /// Serve `ensemble.faults.v1.FaultService`, which lets anyone who can reach the port inject
-        /// faults. `ensemble up` turns this on for processes that listen on loopback.
-        faults: bool = "off",
+        /// Who may inject faults through `ensemble.faults.v1.FaultService`: anyone who can reach
+        /// the port (`on`), only clients on this machine (`local`), or nobody (`off`). `ensemble
+        /// up` uses `on` for processes that listen on loopback, and `local` with `--host`.
+        faults: FaultAccess = "off",
         /// Run the paper's algorithm without the additions that make it robust, if the system has
         /// such a version. All nodes of a system must use the same value.
         textbook: bool = "off",
@@ -299,7 +317,7 @@ fn expected(reason: &str) -> String {
     }
 }
 
-/// Resolves `host:port`. `what` describes the address in errors.
+/// Resolves a `host:port` to listen on. `what` describes the address in errors.
 ///
 /// # Errors
 ///
@@ -308,7 +326,16 @@ pub fn resolve(address: &str, what: &str) -> anyhow::Result<SocketAddr> {
     let mut found = address.to_socket_addrs().with_context(|| {
         format!("'{address}' is not a valid address for {what}; expected HOST:PORT")
     })?;
-    found.next().with_context(|| format!("the host name in '{address}' has no IP address"))
+    let found = found.next().with_context(|| format!("'{address}' has no IP address"))?;
+    // Debian maps a machine's own name to 127.0.1.1, although others know it by that name too.
+    let is_name = address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:");
+    if is_name && found.ip().is_loopback() {
+        tracing::warn!(
+            "{address} resolves to the loopback address {found}, which other machines cannot \
+             reach; use this machine's network address, or correct the name in /etc/hosts"
+        );
+    }
+    Ok(found)
 }
 
 #[cfg(test)]
@@ -332,7 +359,7 @@ mod tests {
         for (name, value, reason) in [
             ("ENSEMBLE_GRACE", "1", "is not a setting; the valid settings are ENSEMBLE_LISTEN"),
             ("ENSEMBLE_GRACE_MS", "soon", "must be a whole number, but is 'soon'"),
-            ("ENSEMBLE_FAULTS", "yes", "must be 'on' or 'off', but is 'yes'"),
+            ("ENSEMBLE_TEXTBOOK", "yes", "must be 'on' or 'off', but is 'yes'"),
             ("ENSEMBLE_LOG_FORMAT", "x", "must be one of 'auto', 'json', 'pretty', but is 'x'"),
             ("ENSEMBLE_THREADS", "0", "must be at least 1, but is 0"),
             ("ENSEMBLE_CONNECTIONS", "1048577", "must be at most 1048576, but is 1048577"),

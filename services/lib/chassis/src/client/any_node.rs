@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use tokio::time::sleep;
 use tonic::{Code, Request, Response, Status};
+use tonic_types::StatusExt as _;
 
 use self::nodes::{Nodes, Target};
 use crate::base::clock::{Stopwatch, timeout};
@@ -209,9 +210,15 @@ impl AnyNode {
             attempt_limits: limit..=limit,
         };
         let classify = |status: &Status| {
-            // Behind a load balancer, a new connection may reach another process.
-            let is_unavailable = status.code() == Code::Unavailable;
-            if is_unavailable { Failure::Unusable(Vec::new()) } else { Failure::Permanent }
+            if status.code() == Code::Unavailable {
+                // Behind a load balancer, a new connection may reach another process.
+                Failure::Unusable(Vec::new())
+            } else if status.get_details_retry_info().is_some() {
+                // The node is overloaded, but another one may not be.
+                Failure::NotExecuted
+            } else {
+                Failure::Permanent
+            }
         };
         let sent = self.send(policy, classify, |attempt| send(attempt.channel, attempt.remaining));
         sent.await.map(Response::into_inner).map_err(|error| error.cause)

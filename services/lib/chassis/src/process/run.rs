@@ -14,7 +14,7 @@ use tokio::runtime::Builder;
 use tracing::{error, info, warn};
 
 use crate::base::platform;
-use crate::base::settings::{CommonSettings, Environment, Settings};
+use crate::base::settings::{CommonSettings, Environment, FaultAccess, Settings};
 use crate::base::shutdown::Shutdown;
 use crate::base::tls::Tls;
 use crate::base::{advice, disk};
@@ -126,6 +126,8 @@ fn run_process(
         for warning in telemetry::warnings(&environment) {
             warn!("{warning}");
         }
+        // Repeated for its warning about loopback, which could not be logged the first time.
+        listen_address(role, &common, &environment)?;
         tokio::spawn(log_limit::run_periods());
         let result = start_role(role, address, common, environment, logs, telemetry).await;
         log_limit::end_period();
@@ -173,7 +175,7 @@ async fn start_role(
 ) -> anyhow::Result<()> {
     let (telemetry, connector) = telemetry?;
     let shutdown = Shutdown::listen(common.exit_with_parent)?;
-    if common.faults {
+    if common.faults != FaultAccess::Off {
         disk::record_unsynced_writes();
     }
     let name = common.instance_name(&environment);

@@ -11,6 +11,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::server::pacing::Pacer;
+
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 /// Longer frames are an error, which `h2` reports.
@@ -25,6 +27,7 @@ const USER_AGENT: u8 = 0x40 | 58;
 /// A connection whose requests are repaired. If the first request is valid, the checks stop.
 pub(super) struct LenientAuthority<S> {
     stream: S,
+    pacer: Pacer,
     state: State,
     buffer: Vec<u8>,
     /// How many bytes at the start of `buffer` the reader may have.
@@ -41,7 +44,8 @@ enum State {
 
 impl<S> LenientAuthority<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, state: State::Preface, buffer: Vec::new(), checked: 0 }
+        let pacer = Pacer::new(PREFACE.len());
+        Self { stream, pacer, state: State::Preface, buffer: Vec::new(), checked: 0 }
     }
 
     /// Checks the preface or the frame at the start of the buffer. Returns its length once it is
@@ -140,7 +144,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientAuthority<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.state == State::Off && this.buffer.is_empty() {
-            return Pin::new(&mut this.stream).poll_read(context, output);
+            return this.pacer.poll_read(&mut this.stream, context, output);
         }
         while this.checked == 0 {
             if let Some(length) = this.check_next() {
@@ -149,7 +153,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientAuthority<S> {
             }
             let mut bytes = [0; 4096];
             let mut read = ReadBuf::new(&mut bytes);
-            ready!(Pin::new(&mut this.stream).poll_read(context, &mut read))?;
+            ready!(this.pacer.poll_read(&mut this.stream, context, &mut read))?;
             this.buffer.extend_from_slice(read.filled());
             if read.filled().is_empty() {
                 this.state = State::Off;

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use proto::ensemble::faults::v1::fault_service_server;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
@@ -55,6 +56,12 @@ async fn begins_in_clear_text(stream: &TcpStream) -> bool {
     matches!(peeked, Ok(Ok(1))) && first != [22]
 }
 
+/// A connection to one of this machine's own addresses comes from that address, or from loopback.
+fn is_from_this_machine(stream: &TcpStream, peer: SocketAddr) -> bool {
+    peer.ip().to_canonical().is_loopback()
+        || stream.local_addr().is_ok_and(|local| local.ip() == peer.ip())
+}
+
 /// What is known about the client of a connection.
 struct Client {
     /// The name in its certificate; `None` without TLS.
@@ -72,6 +79,8 @@ pub(super) struct Port {
     pub(super) health: health::Page,
     pub(super) rights: Option<Rights>,
     pub(super) marks_other_users: bool,
+    /// Whether the fault service exists only for clients on this machine.
+    pub(super) has_local_faults: bool,
     pub(super) calls: Arc<Calls>,
     /// A permit for each open connection.
     pub(super) limit: Arc<Semaphore>,
@@ -89,6 +98,9 @@ impl Port {
         let _ = stream.set_nodelay(true);
         let is_other_user =
             self.marks_other_users && PeerUser::of(&stream).await != Some(PeerUser::Own);
+        if self.has_local_faults && !is_from_this_machine(&stream, peer) {
+            Arc::make_mut(&mut self.routes).grpc.remove(fault_service_server::SERVICE_NAME);
+        }
         let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
         if optional {
             let is_clear_text = tokio::select! {

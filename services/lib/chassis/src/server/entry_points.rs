@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::base::platform;
+use crate::base::settings::FaultAccess;
 use crate::base::tls::Tls;
 use crate::client::health::READINESS;
 use crate::context::Chassis;
@@ -117,10 +118,11 @@ impl Chassis {
     }
 
     fn with_faults(&self, services: Services, names: Option<(String, PeerNames)>) -> Services {
-        if !self.common.faults {
+        if self.common.faults == FaultAccess::Off {
             return services;
         }
-        if !self.common.bound(self.address).ip().is_loopback() {
+        let is_loopback = self.common.bound(self.address).ip().is_loopback();
+        if self.common.faults == FaultAccess::On && !is_loopback {
             warn!("anyone who can reach this port can inject faults");
         }
         services.with(FaultServiceServer::new(FaultInjector { faults: self.faults.clone(), names }))
@@ -137,6 +139,7 @@ impl Chassis {
             events: self.events.clone(),
             traffic: self.traffic.clone(),
             logs: self.logs.clone(),
+            spans: self.telemetry.shared_spans(),
             faults: self.faults.clone(),
             waiting: self.waiting.clone(),
             request_view,
@@ -265,6 +268,7 @@ impl Chassis {
             },
             rights: services.rights,
             marks_other_users: services.marks_other_users && platform::lists_connections(),
+            has_local_faults: self.common.faults == FaultAccess::Local,
             calls,
             limit: Arc::new(Semaphore::new(self.common.connections)),
             shutdown: self.shutdown.clone(),

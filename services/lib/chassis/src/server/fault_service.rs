@@ -1,5 +1,5 @@
-//! `ensemble.faults.v1.FaultService`, which injects faults into this process. It is served only
-//! with `ENSEMBLE_FAULTS=on`.
+//! `ensemble.faults.v1.FaultService`, which injects faults into this process. `ENSEMBLE_FAULTS`
+//! says who may use it.
 
 use std::process;
 use std::sync::Arc;

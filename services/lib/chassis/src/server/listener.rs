@@ -6,7 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -138,7 +138,11 @@ async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     if !platform::BIND_DETECTS_OVERLAP && address.port() != 0 && platform::has_listener(address) {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    TcpListener::bind(address).await
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(platform::CAN_REUSE_ADDRESS)?;
+    socket.bind(address)?;
+    // The kernel lowers this to its own limit. Beyond Tokio's 128, it would drop clients silently.
+    socket.listen(u16::MAX.into())
 }
 
 /// Returns an error when no interface has had the process's address for a while. This happens when

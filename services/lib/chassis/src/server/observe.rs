@@ -1,10 +1,11 @@
-//! `ensemble.observe.v1.ObserveService`, which all roles share: streams the view, events, traffic
-//! and log of a process.
+//! `ensemble.observe.v1.ObserveService`, which all roles share: streams the view, events, traffic,
+//! log and spans of a process.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Bytes;
 use proto::ensemble::observe::v1::observe_service_server::ObserveService;
 use proto::ensemble::observe::v1::watch_response::Payload;
 use proto::ensemble::observe::v1::{
@@ -44,6 +45,7 @@ pub(crate) struct Observer {
     pub(crate) events: Events,
     pub(crate) traffic: Traffic,
     pub(crate) logs: Logs,
+    pub(crate) spans: broadcast::Sender<Bytes>,
     pub(crate) faults: InjectedFaults,
     pub(crate) waiting: Waiting,
     pub(crate) request_view: ViewRequest,
@@ -60,7 +62,7 @@ impl ObserveService for Observer {
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let WatchRequest { interval_ms, traffic, logs } = request.into_inner();
+        let WatchRequest { interval_ms, traffic, logs, spans } = request.into_inner();
         let interval = interval_ms.unwrap_or(100);
         if interval > 60_000 {
             let reason = format!("interval_ms must be at most 60,000, but is {interval}");
@@ -74,7 +76,8 @@ impl ObserveService for Observer {
             return Err(Status::resource_exhausted(reason));
         }
         let (responses, receiver) = mpsc::channel(RESPONSE_LIMIT);
-        let watcher = self.watcher(traffic, min_level, responses);
+        let spans = spans.then(|| self.spans.subscribe());
+        let watcher = Watcher { spans, ..self.watcher(traffic, min_level, responses) };
         let mut shutdown = self.shutdown.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -103,6 +106,7 @@ impl Observer {
             events: self.events.subscribe(),
             traffic: traffic.then(|| self.traffic.clone()),
             logs: (min_level != LogLevel::Unspecified).then(|| self.logs.watch(min_level)),
+            spans: None,
             last_ready: None,
             last_waiting: String::new(),
             last_view: None,
@@ -122,6 +126,8 @@ struct Watcher {
     traffic: Option<Traffic>,
     /// `None` if it was not requested.
     logs: Option<LogSubscription>,
+    /// `None` if they were not requested.
+    spans: Option<broadcast::Receiver<Bytes>>,
     /// The last readiness that was sent.
     last_ready: Option<bool>,
     /// The last wait that was sent.
@@ -167,6 +173,7 @@ impl Watcher {
                     readiness.or_else(|| self.changed_waiting())
                 }
                 _ = traffic_ticks.tick() => self.changed_traffic(),
+                batch = next_spans(&mut self.spans) => batch,
                 line = next_log_line(&mut self.logs) => Some(line),
             };
             let Observer { role, node, started, .. } = &self.observer;
@@ -222,6 +229,14 @@ impl Watcher {
     }
 }
 
+/// Returns `None` if the watcher has missed some.
+async fn next_spans(spans: &mut Option<broadcast::Receiver<Bytes>>) -> Option<Payload> {
+    match spans {
+        Some(spans) => spans.recv().await.ok().map(Payload::Spans),
+        None => std::future::pending().await,
+    }
+}
+
 async fn next_log_line(logs: &mut Option<LogSubscription>) -> Payload {
     match logs {
         Some(logs) => logs.next().await,
@@ -247,6 +262,7 @@ mod tests {
             events: Events::new("node"),
             traffic: Traffic::default(),
             logs: Logs::default(),
+            spans: broadcast::Sender::new(1),
             faults: InjectedFaults::default(),
             waiting: Waiting::default(),
             request_view: Arc::new(|| Box::pin(async { Some(json!({ "idle": true })) })),

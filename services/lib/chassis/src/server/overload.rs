@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 const REASON: &str = "the server has too many connections; retry later, or raise its \
                       ENSEMBLE_CONNECTIONS";
-/// How many clients get the reason at the same time. Further connections are only closed.
+/// How many clients get [`LINGER`] at the same time. Further ones get a fiftieth of it.
 const REJECTIONS_LIMIT: usize = 64;
 /// How long a client has to read the reason.
 const LINGER: Duration = Duration::from_secs(1);
@@ -35,10 +35,9 @@ impl Rejections {
     pub(super) fn reject(&mut self, stream: TcpStream, kind: PortKind) {
         crate::log_limited!(WARN, "rejected connections", reason = REASON, "rejected a connection");
         while self.tasks.try_join_next().is_some() {}
-        if self.tasks.len() < REJECTIONS_LIMIT {
-            // The connection closes in any case.
-            self.tasks.spawn(async move { drop(timeout(LINGER, respond(stream, kind)).await) });
-        }
+        let linger = if self.tasks.len() < REJECTIONS_LIMIT { LINGER } else { LINGER / 50 };
+        // The connection closes in any case.
+        self.tasks.spawn(async move { drop(timeout(linger, respond(stream, kind)).await) });
     }
 }
 

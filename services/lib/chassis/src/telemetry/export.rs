@@ -6,17 +6,20 @@
 //! - `outage.rs`: the retries and the single warning while a destination is down.
 //! - `own_spans.rs`: how the console receives its own spans.
 //! - `settings.rs`: the standard `OTEL_*` variables.
+//! - `shared_spans.rs`: how the consoles of several machines receive spans.
 
 mod connection;
 mod outage;
 mod own_spans;
 pub(super) mod settings;
+mod shared_spans;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use axum::body::Bytes;
 use http::HeaderMap;
 use opentelemetry_otlp::{
     ExporterBuildError, LogExporter, MetricExporter, Protocol, RetryPolicy, SpanExporter,
@@ -26,8 +29,9 @@ use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::{self, BatchLogProcessor, SdkLoggerProvider};
 use opentelemetry_sdk::metrics::{MeterProviderBuilder, PeriodicReader, SdkMeterProvider};
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
+use opentelemetry_sdk::trace::{self, BatchConfigBuilder, BatchSpanProcessor, SdkTracerProvider};
 use opentelemetry_semantic_conventions::resource::SERVICE_INSTANCE_ID;
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -36,6 +40,7 @@ use self::connection::HttpClient;
 use self::outage::{BackoffExporter, Outages};
 use self::own_spans::{OwnSpans, Store};
 use self::settings::{Batching, Signal, number_or};
+use self::shared_spans::{BATCHES_LIMIT, SharedSpans};
 use super::log_export::Defaults;
 use crate::base::settings::{CommonSettings, Environment};
 use crate::client::channel::Connector;
@@ -57,6 +62,8 @@ pub(super) struct Providers {
     pub(super) logs: Option<SdkLoggerProvider>,
     /// The resource's `service.instance.id`.
     pub(super) instance: String,
+    /// The batches of spans for observers.
+    pub(super) shared_spans: broadcast::Sender<Bytes>,
     own_spans: Store,
     outages: Arc<Outages>,
 }
@@ -77,7 +84,8 @@ impl Providers {
         mut metrics: MeterProviderBuilder,
     ) -> anyhow::Result<Self> {
         let resource = super::resource::describe(role, common, environment);
-        let exporters = Exporters { environment, outages: Arc::default() };
+        let shared_spans = broadcast::Sender::new(BATCHES_LIMIT);
+        let exporters = Exporters { environment, outages: Arc::default(), shared_spans };
         let own_spans = Store::default();
         let traces = exporters.tracer_provider(role, common, connector, &own_spans, &resource)?;
         let exporter = exporters.to_collector(Signal::Metrics, |link| match link {
@@ -108,8 +116,17 @@ impl Providers {
         let instance = resource.get(&SERVICE_INSTANCE_ID.into()).expect("it has a default");
         let instance = instance.to_string();
         let metrics = metrics.with_resource(resource).build();
-        let outages = exporters.outages;
-        Ok(Self { traces, metrics, pushes_metrics, logs, instance, own_spans, outages })
+        let Exporters { outages, shared_spans, .. } = exporters;
+        Ok(Self {
+            traces,
+            metrics,
+            pushes_metrics,
+            logs,
+            instance,
+            shared_spans,
+            own_spans,
+            outages,
+        })
     }
 
     pub(super) fn store_own_spans(&self, store: Box<dyn Fn(ResourceSpans) + Send + Sync>) {
@@ -138,6 +155,7 @@ impl Providers {
 struct Exporters<'a> {
     environment: &'a Environment,
     outages: Arc<Outages>,
+    shared_spans: broadcast::Sender<Bytes>,
 }
 
 impl Exporters<'_> {
@@ -153,8 +171,15 @@ impl Exporters<'_> {
             return Ok(None);
         }
         let is_console = role == CONSOLE_ROLE;
-        let console_url = common.console_url.as_deref().filter(|_| !is_console);
-        let console = console_url.map(|url| self.to_console(url, connector)).transpose()?;
+        let console = match &common.console_url {
+            _ if is_console => None,
+            _ if common.share_spans => {
+                let batches = self.shared_spans.clone();
+                Some(self.batched(SharedSpans { batches, resource: resource.clone() }))
+            }
+            Some(url) => Some(self.batched(self.to_console(url, connector)?)),
+            None => None,
+        };
         let collector = self.to_collector(Signal::Traces, |link| match link {
             Link::Grpc(grpc) => grpc.apply(SpanExporter::builder().with_tonic()).build(),
             Link::Http(http) => http.apply(SpanExporter::builder().with_http()).build(),
@@ -167,17 +192,19 @@ impl Exporters<'_> {
             let store = own_spans.clone();
             provider = provider.with_span_processor(OwnSpans { store, resource: resource.into() });
         }
-        for exporter in console.into_iter().chain(collector) {
-            let Batching { delay, queue_size, batch_size } =
-                Batching::read(self.environment, "BSP");
-            let config = BatchConfigBuilder::default()
-                .with_scheduled_delay(delay)
-                .with_max_queue_size(queue_size)
-                .with_max_export_batch_size(batch_size);
-            let processor = BatchSpanProcessor::builder(exporter).with_batch_config(config.build());
-            provider = provider.with_span_processor(processor.build());
+        for processor in console.into_iter().chain(collector.map(|each| self.batched(each))) {
+            provider = provider.with_span_processor(processor);
         }
         Ok(Some(provider.build()))
+    }
+
+    fn batched(&self, exporter: impl trace::SpanExporter + 'static) -> BatchSpanProcessor {
+        let Batching { delay, queue_size, batch_size } = Batching::read(self.environment, "BSP");
+        let config = BatchConfigBuilder::default()
+            .with_scheduled_delay(delay)
+            .with_max_queue_size(queue_size)
+            .with_max_export_batch_size(batch_size);
+        BatchSpanProcessor::builder(exporter).with_batch_config(config.build()).build()
     }
 
     /// The console is part of the cluster, so it gets the cluster's TLS but not the user's headers.

@@ -229,7 +229,9 @@ fn rust_files_follow_the_rules() {
 
 #[test]
 fn only_the_catalog_and_its_own_directory_use_a_system() {
-    let is_free = |path: &str| path.starts_with("proto/") || path.starts_with("services/catalog/");
+    // The start scripts belong to the overlay, but its spec says where they are.
+    let free = ["proto/", "services/catalog/", "scripts/start_"];
+    let is_free = |path: &str| free.iter().any(|prefix| path.starts_with(prefix));
     let mut violations = Vec::new();
     // Rust cannot use a crate without a dependency on it.
     for package in PACKAGES.iter() {

@@ -7,7 +7,9 @@ mod stranded;
 
 use std::time::Duration;
 
-use multicast_protocol::{Config, Layers, MAX_MEMBERS, Multicast, Phase};
+use multicast_protocol::{
+    Config, Layers, MAX_MEMBERS, Multicast, Notification, Phase, Post, Request,
+};
 use protocol::{NodeId, Protocol as _};
 use simulator::Simulator;
 
@@ -37,4 +39,27 @@ fn node_waits_while_the_view_is_full() {
     simulator.run_until(ms(600), |_, _| ());
     let members = simulator.nodes().filter(|(_, node)| node.view().phase == Phase::Member);
     assert_eq!(members.count(), MAX_MEMBERS);
+}
+
+#[test]
+fn node_queues_a_mebibyte_of_posts_and_is_busy_for_further_ones() {
+    let create = |me, _, _| Multicast::new(config(me, 3, 1));
+    let mut simulator = Simulator::new(0, (1..=3).map(NodeId), create);
+    simulator.run_until(ms(1_000), |_, _| ());
+    for sequence in 1..=2 {
+        for author in 0..100 {
+            let texts = vec!["x".repeat(32_000)];
+            let post = Post { author, sequence, name: String::new(), texts };
+            simulator.request(NodeId(1), Request::Send(post));
+        }
+        let mut confirmed = 0;
+        let mut busy = 0;
+        simulator.run_until(ms(1_000 * (1 + sequence)), |_, step| {
+            for notification in step.notifications {
+                confirmed += usize::from(matches!(notification, Notification::Confirmed(_)));
+                busy += usize::from(matches!(notification, Notification::Busy(_)));
+            }
+        });
+        assert!((33..=41).contains(&confirmed) && confirmed + busy == 100, "{confirmed} {busy}");
+    }
 }

@@ -177,7 +177,7 @@ fn check_availability(history: &History) -> CheckResult {
                 | FaultKind::Loss
                 | FaultKind::Bandwidth
                 | FaultKind::Slow
-        ) || nodes <= 2 * fault.nodes.len()
+        ) || nodes <= 2 * fault.nodes.len() && fault.kind != FaultKind::Overload
             || fault.overlaps_another(&history.faults)
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();

@@ -36,9 +36,18 @@ pub(super) struct Graph {
     force: bool,
 }
 
+/// Reads a configuration file, and prints its warnings.
+async fn read(file: Option<&Path>, session: &Session) -> Result<Config, Failure> {
+    let config = Config::read(file)?;
+    for warning in &config.warnings {
+        session.progress(format!("warning: {warning}")).await;
+    }
+    Ok(config)
+}
+
 impl Lint {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let config = Config::read(self.file.as_deref())?;
+        let config = read(self.file.as_deref(), session).await?;
         let problems = lint(&config);
         let count = config.processes.len();
         let text = if problems.is_empty() {
@@ -64,7 +73,7 @@ impl Graph {
     }
 
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let svg = graph(&Config::read(self.file.as_deref())?);
+        let svg = graph(&read(self.file.as_deref(), session).await?);
         let Some(path) = &self.out else {
             session.respond(svg.trim_end(), json!({ "svg": svg })).await;
             return Ok(());

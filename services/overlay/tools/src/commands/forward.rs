@@ -83,7 +83,7 @@ impl Forward {
             return Ok(());
         }
         Err(Failure {
-            summary: Some(problems(&response).join("; ")),
+            incomplete: Some(problems(&response).join("; ")),
             ..Failure::silent(INCOMPLETE)
         })
     }

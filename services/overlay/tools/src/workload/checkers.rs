@@ -1,20 +1,21 @@
-//! The checkers for `ensemble test overlay`. They count the words themselves, and compare each
-//! digest with a known value.
+//! The checkers for `ensemble test overlay`. They count the words themselves, compare each digest
+//! with a known value, and work out from the configuration file which processes must take part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
-use fault_test::{CheckResult, Fault, History, Operation, Outcome, Violation, check_progress};
-use overlay::TWO_HOSTS;
-use overlay::config::{Config, Process};
-use serde::Deserialize as _;
+use anyhow::{anyhow, bail, ensure};
+use fault_test::{
+    CheckResult, Fault, FaultKind, History, Operation, Outcome, Violation, check_progress,
+};
+use overlay::config::Process;
+use overlay_protocol::{Role, Teams};
 
+use super::setup::{SETUP, Setup};
 use super::{Request, Summary};
 use crate::checks::{expected, unreported};
-use crate::choices::{self, Team};
+use crate::choices;
 
-const LEADER: &str = "A";
 /// How long a fault may still have an effect after the views have shown the recovery.
 const RECOVERY_MARGIN_US: u64 = 2_000_000;
 /// A process that is absent from all responses for this long was paused, as on a busy machine.
@@ -44,23 +45,24 @@ pub(super) static TEXTS: LazyLock<[Text; 3]> = LazyLock::new(|| {
 });
 
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
-    let processes = Config::parse(TWO_HOSTS).expect("it is valid").processes;
+    // Without a readable setup, the clients have failed or never started.
+    let Some((_, _, setup)) = history.responses::<Setup>(SETUP).next() else { return Vec::new() };
+    let Ok(processes) = setup.processes() else { return Vec::new() };
     let payload = |words| TEXTS.iter().find(|text| words == Some(text.words));
     let title = "A response is complete, or names the missing processes and parts";
-    let missing = history.check_responses("overlay/missing-reported", title, |input, response| {
-        let Request { operation, team, words } = Request::deserialize(input)?;
-        let response = Summary::deserialize(response)?;
-        match payload(words).filter(|_| operation != choices::Operation::Process) {
-            Some(Text { text, .. }) => check_parts(text, &response),
-            None => check_visits(&processes, team, &response),
-        }
-    });
+    let missing =
+        check_each(history, "overlay/missing-reported", title, |request, response| match payload(
+            request.words,
+        )
+        .filter(|_| request.operation != choices::Operation::Process)
+        {
+            Some(Text { text, .. }) => check_parts(text, response),
+            None => check_visits(&processes, request, response),
+        });
     let title = "Every count and digest is correct";
-    let results = history.check_responses("overlay/correct-result", title, |input, response| {
-        let Request { operation, words, .. } = Request::deserialize(input)?;
-        let response = Summary::deserialize(response)?;
-        let expected = match (operation, payload(words)) {
-            (choices::Operation::WordCount, Some(Text { text, .. })) => count(text, &response),
+    let results = check_each(history, "overlay/correct-result", title, |request, response| {
+        let expected = match (request.operation, payload(request.words)) {
+            (choices::Operation::WordCount, Some(Text { text, .. })) => count(text, response),
             (choices::Operation::Digest, Some(Text { digest, .. })) if response.complete => {
                 (*digest).into()
             }
@@ -70,7 +72,22 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         ensure!(response.result == expected, "expected {expected:?}, got {:?}", response.result);
         Ok(())
     });
-    vec![check_responded(history), missing, check_only_faulty_missing(history, &processes), results]
+    let only_faulty = check_only_faulty_missing(history, &setup, &processes);
+    vec![check_responded(history, &setup), missing, only_faulty, results]
+}
+
+/// Checks each response on its own.
+fn check_each(
+    history: &History,
+    id: &'static str,
+    title: &'static str,
+    check: impl Fn(&Request, &Summary) -> anyhow::Result<()>,
+) -> CheckResult {
+    let violation = history.responses("forward").find_map(|(index, request, response)| {
+        let reason = check(&request.parse_input(), &response).err()?.to_string();
+        Some(Violation { reason, operations: vec![index] })
+    });
+    CheckResult::new(id, title, history.succeeded("forward").count(), violation)
 }
 
 /// Returns the lines, words and bytes of a text, or of the processed parts if some are missing.
@@ -112,17 +129,28 @@ fn check_parts(text: &str, response: &Summary) -> anyhow::Result<()> {
 
 /// Checks that every process of the requested teams took part, is named as missing, or is behind a
 /// missing one.
-fn check_visits(processes: &Processes, team: Team, response: &Summary) -> anyhow::Result<()> {
+fn check_visits(
+    processes: &Processes,
+    request: &Request,
+    response: &Summary,
+) -> anyhow::Result<()> {
     let [visits, missing, detours] = [&response.visits, &response.missing, &response.detours]
         .map(|names| names.iter().map(String::as_str).collect::<BTreeSet<_>>());
     check_complete(response, missing.is_empty())?;
-    let root = response.visits.first().context("no process took part")?;
-    let expected = expected(processes, root, team.into());
+    let root = &request.leader;
+    ensure!(response.visits.first() == Some(root), "the response does not begin with {root}");
+    let expected = expected(processes, root, request.team.into());
     if let Some(process) = unreported(&expected, &visits, &missing) {
         bail!("{process} did not take part, but is not listed as missing");
     }
+    let is_behind_detour = |process: &Process| {
+        process.role == Role::Worker
+            && detours.iter().any(|through| process.neighbors.iter().any(|id| id == through))
+            && Teams::from(request.team).contains(process.team)
+    };
     let is_expected = |name: &&str| {
         *name == root
+            || processes.get(*name).is_some_and(is_behind_detour)
             || detours.contains(*name)
             || expected.iter().any(|(process, _)| process == name)
     };
@@ -136,37 +164,38 @@ fn check_visits(processes: &Processes, team: Team, response: &Summary) -> anyhow
     let processed: BTreeSet<_> =
         processed.filter_map(|part| part.strip_suffix("-processed")).collect();
     // The leader only forwards.
-    match visits.iter().find(|name| !processed.contains(*name) && **name != LEADER) {
+    match visits.iter().find(|name| !processed.contains(*name) && **name != root) {
         Some(process) => Err(anyhow!("{process} took part, but its result is missing")),
         None => Ok(()),
     }
 }
 
-/// Whether a fault has hit a process during an operation. The service of `B` is `overlay-b`, and
-/// the name of its pod has a suffix.
-fn has_hit(fault: &Fault, process: &str, operation: &Operation) -> bool {
-    let is_process = |node: &String| {
-        let mut parts = node.trim_start_matches("overlay-").split('-');
-        parts.next().is_some_and(|name| name.eq_ignore_ascii_case(process))
-    };
-    fault.began_us <= operation.ended_us
+/// Whether a fault has hit a process during an operation.
+fn has_hit(fault: &Fault, setup: &Setup, process: &str, operation: &Operation) -> bool {
+    fault.kind != FaultKind::Overload
+        && fault.began_us <= operation.ended_us
         && operation.began_us <= fault.recovered_us.saturating_add(RECOVERY_MARGIN_US)
-        && fault.nodes.iter().any(is_process)
+        && setup.services.get(process).is_some_and(|service| fault.nodes.contains(service))
 }
 
-fn check_responded(history: &History) -> CheckResult {
+fn check_responded(history: &History, setup: &Setup) -> CheckResult {
     let title = "Every request gets a response by its deadline";
     check_progress("overlay/responses", title, history.of("forward"), |request, error| {
         // A request fails only if the leader has responded with an error.
         let is_unanswered = matches!(request.outcome, Outcome::Unknown(_));
         // Network faults don't affect the clients.
         let mut faults = history.faults.iter().filter(|fault| !fault.kind.is_network_fault());
-        (is_unanswered && !faults.any(|fault| has_hit(fault, LEADER, request)))
+        let Request { leader, .. } = request.parse_input();
+        (is_unanswered && !faults.any(|fault| has_hit(fault, setup, &leader, request)))
             .then(|| format!("a request to a running process got no response: {error}"))
     })
 }
 
-fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckResult {
+fn check_only_faulty_missing(
+    history: &History,
+    setup: &Setup,
+    processes: &Processes,
+) -> CheckResult {
     let mut visit_times = BTreeMap::<_, BTreeSet<_>>::new();
     for (_, request, response) in history.responses::<Summary>("forward") {
         for process in response.visits {
@@ -175,17 +204,19 @@ fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckR
     }
     let violation =
         history.responses::<Summary>("forward").find_map(|(index, request, response)| {
+            let Request { leader, .. } = request.parse_input();
             let mut missing = response.missing.iter().zip(&response.reasons);
             let (process, reason) = missing.find(|&(process, reason)| {
-                let has_fault =
-                    |other| history.faults.iter().any(|fault| has_hit(fault, other, request));
+                let has_fault = |other| {
+                    history.faults.iter().any(|fault| has_hit(fault, setup, other, request))
+                };
                 let is_slow = || {
                     visit_times
                         .get(process)
                         .is_some_and(|times| has_paused(times, request.ended_us))
                         && !(reason == "timed_out" && is_overtaken(history, index, process))
                 };
-                !route(processes, process, reason).into_iter().any(has_fault) && !is_slow()
+                !route(processes, &leader, process, reason).into_iter().any(has_fault) && !is_slow()
             })?;
             let reason = format!(
                 "{process} is missing ({reason}), but neither it nor its route had a fault"
@@ -198,8 +229,13 @@ fn check_only_faulty_missing(history: &History, processes: &Processes) -> CheckR
 }
 
 /// Returns a process and those that forward to it. After a timeout, also those it waits for.
-fn route<'a>(processes: &'a Processes, process: &'a str, reason: &str) -> Vec<&'a str> {
-    let mut route = vec![LEADER, process];
+fn route<'a>(
+    processes: &'a Processes,
+    leader: &'a str,
+    process: &'a str,
+    reason: &str,
+) -> Vec<&'a str> {
+    let mut route = vec![leader, process];
     if let Some(process) = processes.get(process) {
         let neighbors = process.neighbors.iter().filter_map(|id| processes.get(id));
         let neighbors =
@@ -214,8 +250,9 @@ fn route<'a>(processes: &'a Processes, process: &'a str, reason: &str) -> Vec<&'
 fn is_overtaken(history: &History, index: usize, process: &str) -> bool {
     let request = &history.operations[index];
     let is_ordered = |other: &Operation| {
-        let Request { operation, .. } = other.parse_input();
-        other.client == request.client && operation == choices::Operation::Process
+        other.client == request.client
+            && other.name == request.name
+            && other.parse_input::<Request>().operation == choices::Operation::Process
     };
     let is_served =
         |response: Summary| response.complete && response.visits.iter().any(|name| name == process);
@@ -243,13 +280,12 @@ fn has_paused(visit_times: &BTreeSet<u64>, now_us: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::FaultKind;
     use serde_json::json;
 
     use super::*;
 
     fn request(operation: &str, at_ms: u64, outcome: Outcome) -> Operation {
-        let input = json!({ "operation": operation, "team": "green", "words": 100 });
+        let input = json!({ "leader": "A", "operation": operation, "team": "green", "words": 100 });
         let at_us = at_ms * 1_000;
         Operation { client: 0, name: "forward", input, began_us: at_us, ended_us: at_us, outcome }
     }
@@ -267,6 +303,17 @@ mod tests {
 
     /// Returns the ids of the checks that fail. The fault lasts from second 9 to second 11.
     fn failures(operations: Vec<Operation>, fault: Option<(FaultKind, &str)>) -> String {
+        failures_with(None, operations, fault)
+    }
+
+    fn failures_with(
+        config: Option<String>,
+        mut operations: Vec<Operation>,
+        fault: Option<(FaultKind, &str)>,
+    ) -> String {
+        let service = |id: char| (id.into(), format!("overlay-{}", id.to_ascii_lowercase()));
+        let setup = json!(Setup { config, services: ('A'..='G').map(service).collect() });
+        operations.push(Operation { name: SETUP, ..request("", 0, Outcome::Succeeded(setup)) });
         let fault = fault.map(|(kind, node)| Fault::new(kind, &[node], 9_000_000..11_000_000));
         let results = check(&History { operations, faults: fault.into_iter().collect() });
         results.iter().filter(|result| result.violation.is_some()).map(|result| result.id).collect()
@@ -312,6 +359,18 @@ mod tests {
             "visits": ["A", "B"] });
         let silent_gap = request("process", 0, Outcome::Succeeded(response));
         assert_eq!(failures(vec![silent_gap], None), "overlay/missing-reported");
+    }
+
+    #[test]
+    fn expected_processes_are_those_of_the_file() {
+        let seven = || Some(include_str!("../../../seven_processes.json").to_owned());
+        let response = json!({ "result": "A|B|C-processed;G-processed;B-processed",
+            "complete": true, "visits": ["A", "B", "C", "G"] });
+        let with_g = || vec![request("process", 0, Outcome::Succeeded(response.clone()))];
+        assert_eq!(failures_with(seven(), with_g(), None), "");
+        assert_eq!(failures(with_g(), None), "overlay/missing-reported");
+        let without_g = vec![process(0, true)];
+        assert_eq!(failures_with(seven(), without_g, None), "overlay/missing-reported");
     }
 
     #[test]

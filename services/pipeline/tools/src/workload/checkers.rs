@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use fault_test::{CheckResult, Fault, History, Violation, check_progress};
+use fault_test::{CheckResult, Fault, FaultKind, History, Violation, check_progress};
 use pipeline::Square;
 
 use super::{Assignment, Given, Squared};
@@ -184,7 +184,8 @@ fn check_pauses(history: &History, reports: &Reports) -> CheckResult {
     let workers = workers.collect::<BTreeSet<_>>().len().clamp(1, 3);
     let stops_pipeline = |fault: &&Fault| {
         let limits = [("registry", 1), ("source", 1), ("master", 2), ("worker", workers)];
-        limits.iter().any(|(role, all)| *all <= hits(fault, &format!("pipeline-{role}")))
+        fault.kind != FaultKind::Overload
+            && limits.iter().any(|(role, all)| *all <= hits(fault, &format!("pipeline-{role}")))
     };
     let mut pairs = reports.values().zip(reports.values().skip(1));
     let violation = pairs.find_map(|(one, next)| {
@@ -209,7 +210,7 @@ fn check_pauses(history: &History, reports: &Reports) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{FaultKind, Operation, Outcome};
+    use fault_test::{Operation, Outcome};
     use serde_json::{Value, json};
 
     use super::*;

@@ -19,7 +19,9 @@ const OUTAGE_LIMITS: [(&str, &[&str], u64); 3] = [
 pub(super) fn check(history: &History) -> CheckResult {
     let is_severe = |fault: &&Fault| {
         // `ensemble scale` stops a node only after its removal, so the store must keep serving.
-        let hits_many = fault.nodes.len() > 1 && fault.kind != FaultKind::Scale;
+        // A burst makes no node faulty either.
+        let is_harmless = matches!(fault.kind, FaultKind::Scale | FaultKind::Overload);
+        let hits_many = fault.nodes.len() > 1 && !is_harmless;
         hits_many || fault.overlaps_another(&history.faults)
     };
     let faults = history.faults.iter().filter(is_severe).cloned().collect();

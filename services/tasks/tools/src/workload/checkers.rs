@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use fault_test::{CheckResult, Fault, History, Operation, Violation};
+use fault_test::{CheckResult, Fault, FaultKind, History, Operation, Violation};
 use tasks::task::State;
 
 use super::records::{EndedAttempt, Listing, Report, Submission, TaskId};
@@ -248,8 +248,10 @@ impl Tasks<'_> {
         let hits_worker = |fault: &Fault| hits(fault, &attempt.worker);
         let hits_master = |fault: &Fault| fault.nodes.iter().any(|node| node.contains("master"));
         let period = |fault: &Fault| fault.began_us..fault.recovered_us;
-        // `ensemble scale` waits for a worker's tasks, so it explains no loss.
-        let faults = || self.history.faults.iter().filter(|fault| !fault.kind.changes_size());
+        // `ensemble scale` waits for a worker's tasks, and a burst must not hold up heartbeats.
+        let is_cause =
+            |fault: &&Fault| !fault.kind.changes_size() && fault.kind != FaultKind::Overload;
+        let faults = || self.history.faults.iter().filter(is_cause);
         let was_killed = faults()
             .any(|fault| ends(fault, attempt) && hits_worker(fault) && meets_task(&period(fault)));
         let faulty = faults().filter(|fault| hits_worker(fault) || hits_master(fault)).map(period);
@@ -295,7 +297,7 @@ impl Tasks<'_> {
 
 #[cfg(test)]
 mod tests {
-    use fault_test::{FaultKind, Outcome, Verdict};
+    use fault_test::{Outcome, Verdict};
     use serde_json::{Value, json};
 
     use super::*;
