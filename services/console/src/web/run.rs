@@ -221,8 +221,7 @@ async fn execute(
         // An error means that the browser has disconnected: the caller cancels the command.
         let _ = lines.send(Ok(format!("{line}\n").into())).await;
     };
-    let name = request.words.first().map_or("", |word| word);
-    let name = format!("{} {name}", request.system);
+    let name = format!("{} {}", request.system, request.words.first().map_or("", |word| word));
     // The span omits the arguments, which may be the user's data, because it may leave the cluster.
     let span = if request.is_quiet {
         tracing::Span::none()
