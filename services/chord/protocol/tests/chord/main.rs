@@ -9,7 +9,7 @@ mod slow_links;
 
 use std::time::Duration;
 
-use chord_protocol::{Action, Id, Key, Operation, Peer};
+use chord_protocol::{Action, Id, Key, NodeInfo, Operation, Peer};
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -21,4 +21,15 @@ fn peer(id: u64) -> Peer {
 
 fn operation(id: Id, key: impl Into<Key>, action: Action) -> Operation {
     Operation { id, key: key.into(), action }
+}
+
+fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
+    NodeInfo {
+        member: true,
+        leaving: false,
+        predecessor,
+        successors,
+        has_space: true,
+        is_aside: false,
+    }
 }

@@ -11,7 +11,7 @@ use protocol::{Effect, Input, NodeId, Outbox, Protocol as _, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use crate::{ms, operation, peer};
+use crate::{member_info, ms, operation, peer};
 
 const TEXTBOOK: Additions = Additions::NONE;
 const LIST: Additions = Additions { successor_list: true, ..TEXTBOOK };
@@ -146,16 +146,7 @@ impl Node {
 }
 
 fn info(predecessor: u64, successors: &[u64]) -> NodeInfo {
-    let predecessor = Some(peer(predecessor));
-    let successors = successors.iter().copied().map(peer).collect();
-    NodeInfo {
-        member: true,
-        leaving: false,
-        predecessor,
-        successors,
-        has_space: true,
-        is_aside: false,
-    }
+    member_info(Some(peer(predecessor)), successors.iter().copied().map(peer).collect())
 }
 
 fn leave(predecessor: u64, successors: &[u64]) -> PeerRequest {

@@ -16,7 +16,7 @@ use protocol::{Effect, Input, Outbox, Protocol as _, RequestId};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use crate::{ms, operation, peer};
+use crate::{member_info, ms, operation, peer};
 
 const BITS: u32 = 16;
 /// The time of another node.
@@ -232,17 +232,6 @@ fn reconciled() -> PeerResponse {
 
 fn leave() -> PeerRequest {
     PeerRequest::Leave { predecessor: None, successors: Vec::new() }
-}
-
-fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
-    NodeInfo {
-        member: true,
-        leaving: false,
-        predecessor,
-        successors,
-        has_space: true,
-        is_aside: false,
-    }
 }
 
 fn granted(identity: u64, info: NodeInfo) -> PeerResponse {

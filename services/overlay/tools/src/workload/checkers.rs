@@ -50,15 +50,13 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
     let Ok(processes) = setup.processes() else { return Vec::new() };
     let payload = |words| TEXTS.iter().find(|text| words == Some(text.words));
     let title = "A response is complete, or names the missing processes and parts";
-    let missing =
-        check_each(history, "overlay/missing-reported", title, |request, response| match payload(
-            request.words,
-        )
-        .filter(|_| request.operation != choices::Operation::Process)
-        {
+    let missing = check_each(history, "overlay/missing-reported", title, |request, response| {
+        let is_split = request.operation != choices::Operation::Process;
+        match payload(request.words).filter(|_| is_split) {
             Some(Text { text, .. }) => check_parts(text, response),
             None => check_visits(&processes, request, response),
-        });
+        }
+    });
     let title = "Every count and digest is correct";
     let results = check_each(history, "overlay/correct-result", title, |request, response| {
         let expected = match (request.operation, payload(request.words)) {
@@ -76,7 +74,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
     vec![check_responded(history, &setup), missing, only_faulty, results]
 }
 
-/// Checks each response on its own.
+/// Like [`History::check_responses`], but leaves out the setup, which must not count as checked.
 fn check_each(
     history: &History,
     id: &'static str,
