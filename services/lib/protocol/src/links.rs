@@ -21,7 +21,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::estimator::Estimator;
+use self::estimator::{Estimator, Lapses};
 use crate::{NodeId, Protocol};
 
 /// The host splits longer messages into pieces of this many bytes, so that their progress shows.
@@ -107,6 +107,8 @@ pub struct LinkMonitor {
     slow: BTreeMap<NodeId, Duration>,
     /// This node's majority round trip when it was last too slow.
     slow_round_trip: Duration,
+    /// The gaps between this node's own pings, which are the times when it wasn't running.
+    pauses: Lapses,
     next_ping: Duration,
     next_hint: Option<Duration>,
     last_hint: Option<Duration>,
@@ -128,6 +130,7 @@ impl LinkMonitor {
             suspects: BTreeMap::new(),
             slow: BTreeMap::new(),
             slow_round_trip: Duration::ZERO,
+            pauses: Lapses::default(),
             next_ping: Duration::ZERO,
             next_hint: None,
             last_hint: None,
@@ -223,6 +226,7 @@ impl LinkMonitor {
         }
         if self.next_ping <= now {
             self.next_ping = now + self.ping_interval();
+            self.pauses.on_event(now, self.ping_interval());
             self.update_report(now);
             let advertised = self.advertised_round_trip();
             for peer in self.links.keys().copied().collect::<Vec<_>>() {
@@ -286,9 +290,11 @@ impl LinkMonitor {
         self.members.len().max(self.member_links().count()).div_ceil(2)
     }
 
-    /// A link's round trip, plus a penalty for its lapses.
+    /// A link's round trip, plus a penalty for its lapses. This node's own pauses cause lapses too,
+    /// but if it is stopped most of the time, too few pongs may arrive to show them.
     fn length(&self, link: &Estimator) -> Option<Duration> {
-        let share = TOLERANCE_PER_LAPSE * f64::from(link.repeated_lapses());
+        let lapses = link.lapses.repeated().max(self.pauses.repeated());
+        let share = TOLERANCE_PER_LAPSE * f64::from(lapses);
         Some(link.round_trip()? + self.full_tolerance().mul_f64(share))
     }
 

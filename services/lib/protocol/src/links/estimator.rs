@@ -28,12 +28,34 @@ const NOTABLE_WAIT: Duration = Duration::from_millis(50);
 const WAITS_PER_STALL: u32 = 4;
 const STALL_LIMIT: Duration = Duration::from_secs(1);
 
+/// The gaps in a series of events that should come once per ping interval.
+#[derive(Debug, Default)]
+pub(super) struct Lapses {
+    /// One bit for each of the last 16 events, which is set if that event ended a gap.
+    recent: u16,
+    last_event: Option<Duration>,
+}
+
+impl Lapses {
+    pub(super) fn on_event(&mut self, now: Duration, interval: Duration) {
+        let is_lapse = self.last_event.is_some_and(|last| last + interval * 7 / 4 < now);
+        self.recent = self.recent << 1 | u16::from(is_lapse);
+        self.last_event = Some(now);
+    }
+
+    /// The number of recent lapses after the first. One pause or partition, however long, doesn't
+    /// mean that there will be another.
+    pub(super) fn repeated(&self) -> u32 {
+        self.recent.count_ones().saturating_sub(1).min(LAPSES_LIMIT)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Estimator {
     /// The latest round trips, each with the time at which it was measured.
     samples: VecDeque<(Duration, Duration)>,
-    /// One bit for each of the last 16 samples, which is set if that sample ended a lapse.
-    lapses: u16,
+    /// The gaps between those samples.
+    pub(super) lapses: Lapses,
     missed_pings: u32,
     /// The figure in the peer's last ping.
     majority_round_trip: Option<Duration>,
@@ -68,19 +90,13 @@ impl Estimator {
         self.missed_pings
     }
 
-    /// The number of recent lapses after the first. One pause or partition, however long, doesn't
-    /// mean that there will be another.
-    pub(super) fn repeated_lapses(&self) -> u32 {
-        self.lapses.count_ones().saturating_sub(1).min(LAPSES_LIMIT)
-    }
-
     pub(super) fn responds(&self) -> bool {
         !self.samples.is_empty() && self.missed_pings < self.missed_limit()
     }
 
     /// A peer that often misses pings must miss more of them to count as silent.
     fn missed_limit(&self) -> u32 {
-        MISSED_LIMIT * (1 + self.repeated_lapses())
+        MISSED_LIMIT * (1 + self.lapses.repeated())
     }
 
     /// Whether messages are queued in either direction, and still making progress.
@@ -106,16 +122,14 @@ impl Estimator {
     pub(super) fn on_pong(&mut self, now: Duration, sent_at: Duration, interval: Duration) {
         self.missed_pings = 0;
         let round_trip = now.saturating_sub(sent_at);
-        if let Some((at, last)) = self.samples.back_mut() {
-            // After a pause or a partition, many late pongs arrive at once. They say nothing about
-            // the length of the link, so they make one sample.
-            if now < *at + interval / 2 {
-                *last = round_trip.min(*last);
-                return;
-            }
-            let is_lapse = *at + interval * 7 / 4 < now;
-            self.lapses = self.lapses << 1 | u16::from(is_lapse);
+        // After a pause or a partition, many late pongs arrive at once. They say nothing about the
+        // length of the link, so they make one sample.
+        if let Some((_, last)) = self.samples.back_mut().filter(|(at, _)| now < *at + interval / 2)
+        {
+            *last = round_trip.min(*last);
+            return;
         }
+        self.lapses.on_event(now, interval);
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }

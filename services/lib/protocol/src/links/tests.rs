@@ -131,6 +131,21 @@ fn repeated_lapses_make_a_node_slow_but_one_long_lapse_does_not() {
 }
 
 #[test]
+fn node_that_keeps_stopping_is_slow_even_if_its_pongs_are_lost() {
+    for (pauses, is_slow) in [(1, false), (6, true)] {
+        let mut node = Node::new(2, Duration::ZERO);
+        node.run(2, &[NEAR, NEAR]);
+        for _ in 0..pauses {
+            node.now += ms(30_000 / pauses);
+            let ping = Signal::Ping { sent_at: node.now, majority_round_trip: Some(ms(1)) };
+            node.monitor.on_signal(node.now, NodeId(2), ping);
+            node.monitor.on_tick(node.now);
+        }
+        assert_eq!(!node.monitor.report().closer.is_empty(), is_slow);
+    }
+}
+
+#[test]
 fn extra_margin_keeps_a_distant_peer() {
     assert_eq!(Node::new(2, ms(500)).run(20, &[NEAR, FAR]), (500, vec![]));
 }
