@@ -193,10 +193,7 @@ impl Protocol for Chord {
             Input::Message(from, message) => ring.step(Input::Message(from, message)),
             Input::Unreachable(node) => ring.step(Input::Unreachable(node)),
             Input::Synced(records) => self.storage.on_synced(records, ring),
-            Input::Transferring(node) => {
-                ring.step(Input::Transferring(node));
-                self.storage.on_transferring(node.into(), ring);
-            }
+            Input::Transferring(node) => ring.step(Input::Transferring(node)),
             Input::Timeout(Timer::Stabilize) => ring.step(Input::Timeout(RingTimer::Stabilize)),
             Input::Timeout(Timer::Rpc(id)) => ring.step(Input::Timeout(RingTimer::Rpc(id))),
             Input::Timeout(Timer::Deadline(id)) => self.operations.on_deadline(id, ring, out),

@@ -262,12 +262,15 @@ impl Storage for ReplicatedStore {
             (Purpose::Replicate(item_key, version), PeerResponse::Replicated) => {
                 self.on_replicated(from.id, item_key, version, ring);
             }
+            // The next renewal of the lease ends the term, if the replica has promised a later one.
+            (Purpose::Replicate(item_key, version), _) => {
+                self.on_not_replicated(from.id, &item_key, version);
+            }
             (Purpose::Inquire, PeerResponse::Assignments(assignments)) => {
                 assignments.iter().for_each(|(part, assignment)| self.learn(*part, assignment));
                 self.end_superseded_term(ring);
             }
             (Purpose::Repair(proposal), response) => self.on_repair(from, proposal, response, ring),
-            // After a `WrongProposal`, the next renewal of the lease ends the term.
             (_, _) => ring.totals.ignored += 1,
         }
     }
@@ -276,7 +279,10 @@ impl Storage for ReplicatedStore {
         match self.calls.remove(&request_id) {
             Some(Purpose::Repair(proposal)) => self.abandon_comparison(peer, proposal, ring),
             Some(Purpose::Vote(pending)) => self.on_voter_timeout(peer, pending.proposal(), ring),
-            Some(Purpose::PreVote(_) | Purpose::Inquire | Purpose::Replicate(..)) | None => (),
+            Some(Purpose::Replicate(item_key, version)) => {
+                self.on_not_replicated(peer.id, &item_key, version);
+            }
+            Some(Purpose::PreVote(_) | Purpose::Inquire) | None => (),
         }
     }
 
@@ -375,10 +381,6 @@ impl Storage for ReplicatedStore {
         if let Some(owner) = found.filter(|peer| peer != ring.me()) {
             self.call(&owner, PeerRequest::GetAssignments(interval), Purpose::Inquire, ring);
         }
-    }
-
-    fn on_transferring(&mut self, peer: Id, ring: &RingHandle) {
-        self.postpone_resending(peer, ring);
     }
 
     fn note_space(&mut self, peer: Id, has_space: bool, ring: &RingHandle) {

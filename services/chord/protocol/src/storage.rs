@@ -96,8 +96,6 @@ pub(crate) trait Storage: Debug + Send {
 
     fn on_found(&mut self, _lookup: RequestId, _found: Option<Peer>, _ring: &mut RingHandle) {}
 
-    fn on_transferring(&mut self, _peer: Id, _ring: &RingHandle) {}
-
     fn note_space(&mut self, _peer: Id, _has_space: bool, _ring: &RingHandle) {}
 
     /// The operator declares that these nodes have stopped for good.

@@ -87,6 +87,11 @@ impl Gossip {
         true
     }
 
+    /// The batch may be lost, and a busy link would keep extending its deadline.
+    pub(crate) fn abandon_pull(&mut self, node: NodeId) {
+        self.pull.take_if(|pull| pull.from == node);
+    }
+
     /// Extends the deadline, because the batch isn't lost but is still crossing a slow link.
     pub(crate) fn on_transferring(&mut self, now: Duration, node: NodeId) {
         if let Some(pull) = &mut self.pull

@@ -142,7 +142,10 @@ impl Protocol for Gossip {
                 self.swim(|swim| swim.on_ack_timeout(node, out));
             }
             Input::Timeout(Timer::Disseminate) => self.swim(|swim| swim.disseminate(out)),
-            Input::Unreachable(node) => self.swim(|swim| swim.suspect(node, out)),
+            Input::Unreachable(node) => {
+                self.abandon_pull(node);
+                self.swim(|swim| swim.suspect(node, out));
+            }
         }
         self.send_reports(now, out);
     }

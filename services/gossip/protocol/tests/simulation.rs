@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use gossip_protocol::{
     Config, Gossip, MAP_LIMIT, MemberId, Message, Notification, Rejection, Request, Spread, State,
+    Version,
 };
-use protocol::{NodeId, Protocol as _, RequestId};
+use protocol::{Input, NodeId, Outbox, Protocol as _, RequestId};
 use simulator::{FaultProfile, Simulator};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -367,6 +368,22 @@ fn restarted_member_gets_each_rumor_once_over_slow_links() {
         assert_eq!(group.node(NodeId(6)).unwrap().rumors().count(), RUMORS);
         let sent = group.counts().bytes as f64 / (RUMORS * 1_000) as f64;
         assert!((1.0..1.4).contains(&sent), "the links carried {sent:.2} times the data");
+    }
+}
+
+#[test]
+fn busy_link_extends_a_pull_unless_the_link_has_broken() {
+    let other = NodeId(2);
+    for has_broken in [false, true] {
+        let mut gossip = Gossip::new(Config::default(), member(NodeId(1), 0), BTreeMap::new(), 0);
+        let mut step = |now, input| gossip.step(now, input, &mut Outbox::default());
+        let versions = vec![Version { time: 1, author: other, boot: 0 }];
+        step(Duration::ZERO, Input::Message(other, Message::Offer { versions }));
+        if has_broken {
+            step(SECOND, Input::Unreachable(other));
+        }
+        step(SECOND * 60, Input::Transferring(other));
+        assert_eq!(gossip.is_pulling(SECOND * 60), !has_broken);
     }
 }
 

@@ -130,6 +130,7 @@ impl<S: StateMachine> Raft<S> {
             progress.restart_probe();
         } else if self.leader == Some(peer) {
             self.fail_forwarded(out);
+            self.expect_lost_proposals();
             self.on_leader_unreachable(out);
         } else if self.leader.is_none() && self.voted_for == Some(peer) {
             self.on_leader_unreachable(out);

@@ -45,6 +45,16 @@ fn partition_violates_one_ring_only_if_it_is_checked() {
     assert_eq!(violated("", "partition n32;run 15s"), None);
 }
 
+/// The recovery's jitter looks like a transfer, which must not postpone the lost write forever.
+#[test]
+fn write_that_a_replica_has_missed_is_resent_on_a_busy_link() {
+    let setup = "nodes=3 replicas=3 latency=1 bandwidth=10";
+    let commands = "kill n1;request n14 save 12 x;run 700ms;recover";
+    for seed in 0..10 {
+        assert_eq!(violated(&format!("{setup} seed={seed}"), commands), None, "seed {seed}");
+    }
+}
+
 /// n21 misses the election that replaces its group by n14 and n32. After the restarts, it looks
 /// like the only survivor of the latest group, and the restarted nodes have never heard of n32.
 #[test]

@@ -52,8 +52,8 @@ pub(super) struct Write {
     version: Version,
     outcome: Outcome,
     caller: Caller,
-    /// The successors to which it was sent, and when.
-    sent: BTreeMap<Id, Duration>,
+    /// The successors to which it is on its way.
+    sent: BTreeSet<Id>,
     /// The nodes that have synced it, which may include this one.
     acknowledged: BTreeSet<Id>,
     /// Operations on the same key, to be executed afterwards.
@@ -180,7 +180,7 @@ impl ReplicatedStore {
             version,
             outcome,
             caller,
-            sent: BTreeMap::new(),
+            sent: BTreeSet::new(),
             acknowledged: BTreeSet::new(),
             waiting: Vec::new(),
         };
@@ -198,10 +198,7 @@ impl ReplicatedStore {
         let proposal = term.proposal;
         for peer in term.replicas.clone() {
             let Some(write) = self.writes.get_mut(item_key) else { return };
-            let sent = write.sent.get(&peer.id);
-            let is_pending = sent.is_some_and(|at| ring.now() < *at + ring.response_timeout());
-            if !is_pending && !write.acknowledged.contains(&peer.id) {
-                write.sent.insert(peer.id, ring.now());
+            if !write.acknowledged.contains(&peer.id) && write.sent.insert(peer.id) {
                 let purpose = Purpose::Replicate(item_key.clone(), write.version);
                 let request = PeerRequest::Replicate(proposal, vec![item.clone()]);
                 self.call(&peer, request, purpose, ring);
@@ -241,17 +238,18 @@ impl ReplicatedStore {
         }
     }
 
-    /// Resends pending writes, because a message may be lost.
+    /// Resends the writes whose requests have failed.
     pub(super) fn resend_writes(&mut self, ring: &mut RingHandle) {
         for item_key in self.writes.keys().cloned().collect::<Vec<_>>() {
             self.replicate(&item_key, ring);
         }
     }
 
-    /// The writes for this replica are not lost, but wait for a slow link.
-    pub(super) fn postpone_resending(&mut self, replica: Id, ring: &RingHandle) {
-        for sent_at in self.writes.values_mut().filter_map(|write| write.sent.get_mut(&replica)) {
-            *sent_at = ring.now();
+    /// A replica has not stored a write, so the next round sends it again.
+    pub(super) fn on_not_replicated(&mut self, from: Id, item_key: &(Id, Key), version: Version) {
+        if let Some(write) = self.writes.get_mut(item_key).filter(|write| write.version == version)
+        {
+            write.sent.remove(&from);
         }
     }
 

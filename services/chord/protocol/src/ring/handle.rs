@@ -181,11 +181,6 @@ impl RingHandle {
         self.ring.aside.set_links(report);
     }
 
-    /// How long a healthy node may take to respond.
-    pub(crate) fn response_timeout(&self) -> Duration {
-        self.ring.config.rpc_timeout + self.ring.calls.link_margin
-    }
-
     /// The other nodes receive this as [`Upcall::HasSpace`].
     pub(crate) fn set_has_space(&mut self, has_space: bool) {
         self.ring.calls.has_space = has_space;

@@ -112,8 +112,13 @@ impl<M: Model> Host<M> {
             Input::Start => Trigger::Restart,
             Input::Message(from, message) => Trigger::Message(*from, message.clone()),
             Input::Unreachable(peer) => Trigger::Unreachable(*peer),
-            // This hint repeats many times during one slow message, so it gets no sentence.
-            Input::Transferring(_) => return None,
+            // This hint repeats many times during one slow message, so the model isn't told.
+            Input::Transferring(_) => {
+                let text = || format!("{} notices that a link is busy", M::name(node));
+                let narration = || Sentence::routine(text(), Rule::NONE).into();
+                self.narration = self.is_narrated.then(narration);
+                return None;
+            }
             Input::Synced(_) => Trigger::Synced,
             Input::Timeout(timer) => Trigger::Timeout(*timer),
             Input::Request(request) if self.is_narrated => {

@@ -30,7 +30,8 @@ pub(crate) struct Proposal<S: StateMachine> {
     pub(crate) caller: RequestId,
     term: Term,
     command: S::Command,
-    sent_at: Duration,
+    /// `None` if the link has broken since.
+    sent_at: Option<Duration>,
 }
 
 /// A membership change that this server has sent to the leader.
@@ -84,7 +85,8 @@ impl<S: StateMachine> Raft<S> {
                 let term = self.current_term;
                 let id = self.next_request_id();
                 out.send(leader, Message::Propose(term, id, command.clone()));
-                self.proposals.insert(id, Proposal { caller, term, command, sent_at: self.now });
+                let sent_at = Some(self.now);
+                self.proposals.insert(id, Proposal { caller, term, command, sent_at });
             }
             Err(error) => out.notify(Notification::Failed(caller, error)),
         }
@@ -104,8 +106,9 @@ impl<S: StateMachine> Raft<S> {
         let Some(leader) = self.leader else { return };
         let timeout = self.timeout_for(self.leader);
         for (id, proposal) in self.proposals.iter_mut().take(RETRIES_LIMIT) {
-            if proposal.term == self.current_term && proposal.sent_at + timeout < self.now {
-                proposal.sent_at = self.now;
+            let is_overdue = proposal.sent_at.is_none_or(|at| at + timeout < self.now);
+            if proposal.term == self.current_term && is_overdue {
+                proposal.sent_at = Some(self.now);
                 out.send(leader, Message::Propose(proposal.term, *id, proposal.command.clone()));
             }
         }
@@ -115,8 +118,13 @@ impl<S: StateMachine> Raft<S> {
     /// link.
     pub(crate) fn postpone_retries(&mut self) {
         for proposal in self.proposals.values_mut().take(RETRIES_LIMIT) {
-            proposal.sent_at = self.now;
+            proposal.sent_at = proposal.sent_at.map(|_| self.now);
         }
+    }
+
+    /// Makes the retries due. If the new link is busy, they would otherwise be postponed forever.
+    pub(crate) fn expect_lost_proposals(&mut self) {
+        self.proposals.values_mut().for_each(|proposal| proposal.sent_at = None);
     }
 
     pub(crate) fn next_request_id(&mut self) -> RequestId {

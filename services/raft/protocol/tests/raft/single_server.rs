@@ -66,6 +66,23 @@ fn leader_that_was_stalled_waits_one_more_heartbeat_for_responses() {
     }
 }
 
+#[test]
+fn busy_link_postpones_a_forwarded_command_unless_the_link_has_broken() {
+    for has_broken in [false, true] {
+        let mut raft = start();
+        step(&mut raft, 0, append(2, 2, 0, false));
+        let command = Operation::put("key", "value").into();
+        step(&mut raft, 0, Input::Request(Request::Propose(RequestId(1), command, Route::Forward)));
+        if has_broken {
+            step(&mut raft, 10, Input::Unreachable(NodeId(2)));
+        }
+        step(&mut raft, 5_000, Input::Transferring(NodeId(2)));
+        let effects = step(&mut raft, 5_010, append(2, 2, 0, false));
+        let is_proposal = |effect: &_| matches!(effect, Effect::Send(_, Message::Propose(..)));
+        assert_eq!(effects.iter().any(is_proposal), has_broken);
+    }
+}
+
 /// The leader of term 3 replaces an entry, and that of term 4 brings it back.
 #[test]
 fn follower_acknowledges_an_entry_only_after_its_last_write() {
