@@ -32,8 +32,10 @@
 //! | `additions.rs`, `additions/` | what Ensemble adds to it, one file for each addition |
 //! | `lib.rs` | a process's state, and which function handles each input |
 //! | `topology.rs`, `message.rs`, `work.rs`, `view.rs` | the data types |
+//! | `compact.rs` | how they are kept short on the wire |
 
 mod additions;
+mod compact;
 mod leader_queue;
 mod message;
 mod topology;

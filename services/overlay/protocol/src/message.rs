@@ -58,6 +58,7 @@ pub struct Forwarded {
     /// The processes that the request has visited, ending with the sender.
     pub hops: Vec<NodeId>,
     /// If this is not zero, the task's part is empty, and its bytes arrive as [`Message::Piece`].
+    #[serde(default, skip_serializing_if = "crate::compact::is_default")]
     pub bytes_in_pieces: usize,
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::NodeId;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
+
+use crate::compact;
 
 /// The maximum size of a payload, in bytes.
 pub const PAYLOAD_LIMIT: usize = 8 << 20;
@@ -180,9 +182,10 @@ pub struct Task {
     /// compat service forbids detours, because it cannot report them.
     pub detour: bool,
     /// The part of the payload.
+    #[serde(serialize_with = "compact::part")]
     pub part: Part,
     /// The time until the deadline.
-    #[serde(serialize_with = "as_pair")]
+    #[serde(serialize_with = "compact::duration")]
     pub timeout: Duration,
 }
 
@@ -235,12 +238,6 @@ pub enum WorkResult {
     Subtrees(Vec<SubtreeHash>),
 }
 
-/// Leaves out the names of a duration's fields, which take longer to decode than its numbers. serde
-/// reads either form.
-fn as_pair<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-    (duration.as_secs(), duration.subsec_nanos()).serialize(serializer)
-}
-
 /// The contribution of a process to a result.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Visit {
@@ -249,10 +246,8 @@ pub struct Visit {
     /// The process that forwarded the request. `None` for a client.
     pub parent: Option<NodeId>,
     /// Time in its queue.
-    #[serde(serialize_with = "as_pair")]
     pub queued: Duration,
     /// Time from request to response, including the queue.
-    #[serde(serialize_with = "as_pair")]
     pub total: Duration,
     /// The part that it processed. `None` if it only forwarded the request.
     pub part: Option<Range>,
@@ -321,14 +316,19 @@ pub struct Report {
     /// The text of [`Operation::Process`].
     pub text: String,
     /// The sum of [`Operation::WordCount`].
+    #[serde(default, skip_serializing_if = "compact::is_default")]
     pub count: WordCount,
     /// The subtree hashes of [`Operation::Digest`], in the order of their offsets.
+    #[serde(default, skip_serializing_if = "compact::is_default")]
     pub subtrees: Vec<SubtreeHash>,
     /// The processes that took part, in the order of the tree.
+    #[serde(serialize_with = "compact::visits")]
     pub visits: Vec<Visit>,
     /// The processes that should have taken part but did not.
+    #[serde(default, skip_serializing_if = "compact::is_default")]
     pub missing: Vec<Missing>,
     /// The teams that were reached without their leaders.
+    #[serde(default, skip_serializing_if = "compact::is_default")]
     pub detours: Vec<Detour>,
 }
 
