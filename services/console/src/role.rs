@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use axum::body::Bytes;
 use chassis::peers::Peer;
 use chassis::telemetry::names::PRIVATE_TARGET;
 use chassis::{Chassis, Environment, Role, Services, Settings as _};
 use command::watch::now;
-use tokio::sync::mpsc;
+use tokio::sync::{broadcast, mpsc};
 use tokio::time::MissedTickBehavior;
 
 use crate::fleet::{Fleet, Report};
@@ -160,7 +161,8 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     services =
         services.with_second_listener("OTLP", settings.otlp_address()?, None, console.receiver());
     let (fleet, reports) = Fleet::new(&chassis, &settings.targets());
-    chassis.serve(services, publish_frames(console, fleet, reports, received)).await
+    let own_spans = chassis.telemetry.subscribe_to_spans();
+    chassis.serve(services, publish_frames(console, fleet, reports, received, own_spans)).await
 }
 
 /// The URL of the page for a browser on this machine.
@@ -197,6 +199,7 @@ async fn publish_frames(
     mut fleet: Fleet,
     mut reports: mpsc::Receiver<Report>,
     mut statuses: mpsc::Receiver<Status>,
+    mut own_spans: broadcast::Receiver<Bytes>,
 ) -> anyhow::Result<Infallible> {
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -217,6 +220,7 @@ async fn publish_frames(
                 fleet.follow(&status.services);
                 console.state().apply_status(now(), status);
             }
+            Ok(batch) = own_spans.recv() => console.add_spans(batch),
             _ = frames.tick() => console.publish_frame(),
         }
     }

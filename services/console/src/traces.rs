@@ -12,7 +12,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use prost::{DecodeError, Message as _};
 use serde::Serialize;
 
@@ -35,12 +34,6 @@ pub(crate) struct Batch {
     /// Each is an encoded `ResourceSpans`.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     processes: Vec<Bytes>,
-}
-
-impl From<ResourceSpans> for Batch {
-    fn from(process: ResourceSpans) -> Self {
-        Self { processes: vec![process.encode_to_vec().into()] }
-    }
 }
 
 /// `ResourceSpans` or `ScopeSpans`: both have the same structure.

@@ -78,12 +78,6 @@ impl Console {
     ) -> Self {
         let mut state = ClusterState::new(history_bytes);
         state.supervised = supervisor.is_some();
-        let traces = Arc::<Mutex<Traces>>::default();
-        let store = traces.clone();
-        chassis.telemetry.store_own_spans(move |spans| {
-            let added = store.lock().expect("the lock is not poisoned").add(&spans.into());
-            added.expect("our own spans are well formed");
-        });
         Self(Arc::new(Shared {
             connector: chassis.connector.clone(),
             environment: chassis.environment.clone(),
@@ -91,7 +85,7 @@ impl Console {
             session,
             supervisor,
             state: Mutex::new(state),
-            traces,
+            traces: Arc::default(),
             frames: watch::Sender::new(()),
             viewers: Arc::new(Semaphore::new(VIEWERS_LIMIT)),
             commands: Arc::new(Semaphore::new(COMMANDS_LIMIT)),

@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ScopeSpans, Span, Status, TracesData};
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
 use tonic::Code;
@@ -17,6 +17,12 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::*;
+
+impl From<ResourceSpans> for Batch {
+    fn from(process: ResourceSpans) -> Self {
+        Self { processes: vec![process.encode_to_vec().into()] }
+    }
+}
 
 /// Converts milliseconds to nanoseconds since 1970.
 fn at(milliseconds: u64) -> u64 {

@@ -3,7 +3,7 @@
 pub(crate) mod waiting;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::base::settings::{CommonSettings, Environment};
 use crate::base::shutdown::Shutdown;
@@ -15,15 +15,15 @@ use crate::telemetry::events::Events;
 use crate::telemetry::log_stream::Logs;
 use crate::telemetry::traffic::Traffic;
 
-/// The settings and shared facilities of a running role.
-#[derive(Debug)]
+/// The settings and shared facilities of a running role. Clones share the facilities.
+#[derive(Clone, Debug)]
 pub struct Chassis {
     /// The role's name.
     pub role: &'static str,
     /// The address to listen on.
     pub address: SocketAddr,
     /// The port of `address`, if it is open already.
-    pub(crate) listener: Option<tokio::net::TcpListener>,
+    pub(crate) listener: Arc<Mutex<Option<tokio::net::TcpListener>>>,
     /// The other ports that are open, each with what it serves.
     pub(crate) ports: Vec<(&'static str, SocketAddr)>,
     /// The settings that all roles share.
@@ -44,4 +44,39 @@ pub struct Chassis {
     pub faults: InjectedFaults,
     /// Metrics and traces.
     pub telemetry: Arc<Telemetry>,
+}
+
+impl Chassis {
+    /// Creates a chassis that doesn't listen for signals, and whose log nobody can watch.
+    pub(crate) fn new(
+        role: &'static str,
+        address: SocketAddr,
+        environment: Environment,
+        connector: Connector,
+    ) -> anyhow::Result<Self> {
+        let common: CommonSettings = environment.read()?;
+        let name = common.instance_name(&environment);
+        Ok(Self {
+            role,
+            address,
+            listener: Arc::default(),
+            ports: Vec::new(),
+            events: Events::new(name.as_deref().unwrap_or(role)),
+            traffic: Traffic::default(),
+            logs: Logs::default(),
+            waiting: Waiting::default(),
+            faults: InjectedFaults::default(),
+            telemetry: Arc::new(Telemetry::start(role, &common, &environment, &connector)?),
+            shutdown: Shutdown::default(),
+            connector,
+            common,
+            environment,
+        })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_test() -> Self {
+        let address = ([127, 0, 0, 1], 0).into();
+        Self::new("test-node", address, Environment::default(), Connector::new(None)).unwrap()
+    }
 }

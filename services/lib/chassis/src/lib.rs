@@ -29,6 +29,7 @@ pub use self::base::settings::{
     check_range, resolve,
 };
 pub use self::base::shutdown::Shutdown;
+pub use self::base::status::RpcResult;
 pub use self::base::tls::Tls;
 pub use self::base::{advice, clock, disk, platform, status, terminal, trust};
 pub use self::context::Chassis;
@@ -48,6 +49,3 @@ pub use self::server::services::{OtherUser, Services};
 pub use self::telemetry::escape::{escape, excerpt};
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};
-
-/// What a gRPC handler returns.
-pub type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;

@@ -63,6 +63,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::stream::once;
 use prost::Message as _;
 use prost::bytes::Bytes;
 use proto::ensemble::peers::v1::frame::Content;
@@ -81,21 +82,17 @@ use tracing::{debug, warn};
 
 use self::delayed::{Delayed, Lane};
 use self::installation::Installation;
-use self::link::{AfterHandshake, PeerLink, StreamId};
+use self::link::{PeerLink, StreamId};
 pub use self::node_list::{check_members, id_from_name, parse_nodes};
 use self::signals::micros;
 use self::typed::AnyInbox;
 pub use self::typed::Peers;
-use crate::base::shutdown::Shutdown;
 use crate::base::span::Span;
 use crate::base::status::{invalid, status_with_reason};
-use crate::client::channel::{Channel, Connector, connect_remedy, reason};
-use crate::context::waiting::Waiting;
-use crate::driver::faults::InjectedFaults;
+use crate::client::channel::{Channel, connect_remedy, reason};
+use crate::context::Chassis;
 use crate::driver::inbox::SharedMonitor;
 use crate::driver::traces::{CAUSES_LIMIT, HopSpans};
-use crate::telemetry::reachability::Reachability;
-use crate::telemetry::traffic::Traffic;
 
 /// The longest message, in bytes. [`Peers::send`] drops longer ones.
 pub const MESSAGE_LIMIT: usize = 10 << 20;
@@ -200,8 +197,8 @@ impl Hooks for () {}
 pub struct Links(Arc<Shared>);
 
 struct Shared {
+    chassis: Chassis,
     identity: Identity,
-    is_textbook: bool,
     /// Identifies this process, so that others detect a restart.
     incarnation: u64,
     started: Instant,
@@ -210,12 +207,6 @@ struct Shared {
     installation: Mutex<Installation>,
     /// The incarnations whose rejection this node has logged, with the reason.
     logged_rejections: Mutex<BTreeSet<(u64, String)>>,
-    connector: Connector,
-    traffic: Traffic,
-    reachability: Reachability,
-    instance: String,
-    waiting: Waiting,
-    faults: InjectedFaults,
     inbox: Box<dyn AnyInbox>,
     monitor: SharedMonitor,
     /// Wakes the monitor's task before the tick that it is waiting for.
@@ -227,22 +218,6 @@ struct Shared {
     losses: watch::Sender<BTreeSet<NodeId>>,
     /// The reason why another node rejected this node's identity.
     rejected: watch::Sender<Option<String>>,
-}
-
-/// How the links connect, and what disturbs and measures them.
-struct Network {
-    connector: Connector,
-    faults: InjectedFaults,
-    monitor: SharedMonitor,
-}
-
-/// Where the links report to, and this process's `service.instance.id`.
-#[derive(Default)]
-struct Reporting {
-    traffic: Traffic,
-    reachability: Reachability,
-    instance: String,
-    waiting: Waiting,
 }
 
 #[derive(Default)]
@@ -278,31 +253,24 @@ impl Drop for OpenStream<'_> {
 
 impl Links {
     fn new(
-        Network { connector, faults, monitor }: Network,
-        Reporting { traffic, reachability, instance, waiting }: Reporting,
+        chassis: &Chassis,
         identity: Identity,
-        is_textbook: bool,
         inbox: Box<dyn AnyInbox>,
         hooks: Box<dyn Hooks>,
     ) -> Self {
-        if let Some((tls, (host, _))) = connector.tls().zip(identity.me.address.rsplit_once(':')) {
+        let Peer { id, address, .. } = &identity.me;
+        if let Some((tls, (host, _))) = chassis.connector.tls().zip(address.rsplit_once(':')) {
             tls.require_name(host);
         }
         Self(Arc::new(Shared {
             installation: Mutex::new(Installation::new(&identity)),
+            monitor: SharedMonitor::new(*id, chassis.common.link_margin),
+            chassis: chassis.clone(),
             identity,
-            is_textbook,
             incarnation: crate::base::random::seed(),
             started: Instant::now(),
             was_linked: AtomicBool::new(false),
             logged_rejections: Mutex::default(),
-            connector,
-            traffic,
-            reachability,
-            instance,
-            waiting,
-            faults,
-            monitor,
             early_tick: Notify::new(),
             inbox,
             hooks,
@@ -316,7 +284,7 @@ impl Links {
     /// Lets observers list the linked peers, so that they find members that no setting names.
     fn report_to_observers(&self) {
         let shared = Arc::downgrade(&self.0);
-        self.0.traffic.list_linked_by(Box::new(move || {
+        self.0.chassis.traffic.list_linked_by(Box::new(move || {
             let Some(links) = shared.upgrade().map(Self) else { return Vec::new() };
             let links = links.links();
             let open = links.values().filter(|link| link.is_open());
@@ -325,8 +293,9 @@ impl Links {
     }
 
     /// Starts the task that pings the peers and closes idle links, and all links at shutdown.
-    fn maintain_until(&self, mut shutdown: Shutdown) {
+    fn maintain(&self) {
         let links = self.clone();
+        let mut shutdown = self.0.chassis.shutdown.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.requested() => {
@@ -370,7 +339,7 @@ impl Links {
             let oldest = oldest.map(|(id, _)| *id);
             oldest.and_then(|id| links.remove(&id));
         }
-        let sent = self.0.traffic.to(&peer.name);
+        let sent = self.0.chassis.traffic.to(&peer.name);
         links.insert(peer.id, PeerLink::new(peer, sent));
     }
 
@@ -532,9 +501,11 @@ impl Links {
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
         let Some(stream) = started else { return Ok(None) };
+        // The messages wait until the handshake is over, so that none is lost if the other node
+        // rejects this stream in favor of its own.
         let (start, outgoing) = oneshot::channel();
-        let outgoing =
-            Delayed::new(AfterHandshake::Waiting(outgoing), &self.0.faults, Lane::OutgoingData);
+        let outgoing = futures_util::StreamExt::flatten(once(outgoing).map_while(Result::ok));
+        let outgoing = Delayed::new(outgoing, &self.0.chassis.faults, Lane::OutgoingData);
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
         let (remote, incoming) = call(channel, peer, &local, Box::pin(outgoing), margin).await?;
@@ -554,7 +525,7 @@ impl Links {
 
     async fn connect_to(&self, peer: &Peer, limit: Duration) -> Result<Channel, DialError> {
         let failures = self.links().get(&peer.id).map_or(0, |link| link.failures);
-        let connector = self.0.connector.starting_at(failures);
+        let connector = self.0.chassis.connector.starting_at(failures);
         connector
             .connect(&peer.address, limit)
             .await
@@ -568,7 +539,7 @@ impl Links {
             system: (*system).to_owned(),
             version: *version,
             cluster: cluster.clone(),
-            is_textbook: self.0.is_textbook,
+            is_textbook: self.0.chassis.common.textbook,
             node: me.id.0,
             name: me.name.clone(),
             address: me.address.clone(),
@@ -580,7 +551,7 @@ impl Links {
             seeds: Vec::new(),
             is_probe: false,
             is_for_signals: false,
-            instance: self.0.instance.clone(),
+            instance: self.0.chassis.telemetry.instance().to_owned(),
             details: self.0.hooks.details(to),
         }
     }
@@ -779,6 +750,6 @@ impl PeerService for Links {
             }
             peers.read(from, stream, incoming).await;
         });
-        respond(Box::pin(Delayed::new(queue, &self.0.faults, Lane::OutgoingData)))
+        respond(Box::pin(Delayed::new(queue, &self.0.chassis.faults, Lane::OutgoingData)))
     }
 }

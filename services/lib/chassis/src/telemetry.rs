@@ -50,7 +50,6 @@ use opentelemetry::global::BoxedTracer;
 use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 pub use opentelemetry::trace::SpanKind;
 use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
-use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use serde_json::Value;
 use tokio::sync::broadcast;
@@ -184,14 +183,10 @@ impl Telemetry {
         self.providers.traces.is_some()
     }
 
-    /// Passes each span of the console to `store` as soon as it ends. Other roles ignore this.
-    pub fn store_own_spans(&self, store: impl Fn(ResourceSpans) + Send + Sync + 'static) {
-        self.providers.store_own_spans(Box::new(store));
-    }
-
-    /// Returns the channel of encoded spans, which is silent without `ENSEMBLE_SHARE_SPANS`.
-    pub(crate) fn shared_spans(&self) -> broadcast::Sender<Bytes> {
-        self.providers.shared_spans.clone()
+    /// Subscribes to this process's spans, as encoded `ExportTraceServiceRequest`s. Only a console
+    /// and a process with `ENSEMBLE_SHARE_SPANS` send any.
+    pub fn subscribe_to_spans(&self) -> broadcast::Receiver<Bytes> {
+        self.providers.shared_spans.subscribe()
     }
 
     /// Starts the span of a call, if the call is sampled. `parent` comes from its headers.

@@ -9,6 +9,9 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
+/// What a gRPC handler returns.
+pub type RpcResult<T> = Result<tonic::Response<T>, Status>;
+
 /// An invalid field of a message, and the reason.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FieldError {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::base::disk;
-use crate::client::inject::Injection;
+use crate::client::inject::{Direction, Injection};
 
 /// How many faults a process reports to observers.
 const INJECTIONS_LIMIT: usize = 64;
@@ -145,14 +145,44 @@ impl InjectedFaults {
         self.changed.notify_waiters();
     }
 
-    /// Drops messages from these peers, or from all if there are none.
-    pub(crate) fn block_incoming(&self, peers: &[NodeId]) {
-        self.state().blocked_in.add(peers);
-    }
-
-    /// Drops messages to these peers, or to all if there are none.
-    pub(crate) fn block_outgoing(&self, peers: &[NodeId]) {
-        self.state().blocked_out.add(peers);
+    /// Applies a lasting fault, and records it for observers. `peers` are those of a partition.
+    pub(crate) fn inject(&self, fault: Injection, peers: &[NodeId]) {
+        warn!("fault: {fault:?}");
+        let time = |ms| Duration::from_millis(u64::from(ms));
+        let mut state = self.state();
+        // The seed need not be reproducible, because only the simulator replays faults.
+        state.random.get_or_insert_with(|| StdRng::seed_from_u64(crate::base::random::seed()));
+        match fault {
+            Injection::Partition { direction, .. } => {
+                if direction != Direction::Out {
+                    state.blocked_in.add(peers);
+                }
+                if direction != Direction::In {
+                    state.blocked_out.add(peers);
+                }
+            }
+            Injection::Delay { min_ms, max_ms } => state.delay = Some(time(min_ms)..=time(max_ms)),
+            Injection::Loss { probability } => state.drop_probability = probability,
+            Injection::Bandwidth { kilobits_per_second: rate } => {
+                state.kilobits_per_second = Some(rate);
+            }
+            Injection::Slow { delay_ms, ramp_ms } => {
+                let since = Instant::now();
+                state.slow_link =
+                    Some(SlowLink { since, delay: time(delay_ms), ramp: time(ramp_ms) });
+            }
+            Injection::Stall { for_ms } => disk::stall(time(for_ms)),
+            Injection::Pause { .. }
+            | Injection::Kill
+            | Injection::PowerLoss
+            | Injection::Stop
+            | Injection::Heal => unreachable!("these faults don't last until a heal"),
+        }
+        // A repeated fault moves to the end.
+        let injections = &mut state.injections;
+        injections.retain(|earlier| *earlier != fault);
+        injections.drain(..injections.len().saturating_sub(INJECTIONS_LIMIT - 1));
+        injections.push(fault);
     }
 
     /// Removes a peer from the partitions that name it, and returns whether there were any.
@@ -167,26 +197,6 @@ impl InjectedFaults {
         let was_blocked_in = state.blocked_in.0.remove(&Some(peer));
         let was_blocked_out = state.blocked_out.0.remove(&Some(peer));
         was_blocked_in || was_blocked_out
-    }
-
-    /// Delays each incoming message by a random time in this range.
-    pub(crate) fn set_delay(&self, range: RangeInclusive<Duration>) {
-        self.seeded_state().delay = Some(range);
-    }
-
-    /// Drops each incoming message with this probability, 0 to 1.
-    pub(crate) fn set_drop_probability(&self, probability: f64) {
-        self.seeded_state().drop_probability = probability;
-    }
-
-    /// Limits the bandwidth of each link from a peer.
-    pub(crate) fn set_bandwidth(&self, kilobits_per_second: u32) {
-        self.state().kilobits_per_second = Some(kilobits_per_second);
-    }
-
-    /// Slows every peer link by `delay` in each direction, gradually over the time `ramp`.
-    pub(crate) fn set_slow_link(&self, delay: Duration, ramp: Duration) {
-        self.state().slow_link = Some(SlowLink { since: Instant::now(), delay, ramp });
     }
 
     pub(crate) fn slows_links(&self) -> bool {
@@ -214,14 +224,6 @@ impl InjectedFaults {
         state.blocked_in.contains(peer) || state.blocked_out.contains(peer)
     }
 
-    /// Records a lasting fault for observers. A repeated one moves to the end.
-    pub(crate) fn record(&self, injection: Injection) {
-        let injections = &mut self.state().injections;
-        injections.retain(|earlier| *earlier != injection);
-        injections.drain(..injections.len().saturating_sub(INJECTIONS_LIMIT - 1));
-        injections.push(injection);
-    }
-
     /// The recorded faults since the last heal, from the oldest to the newest.
     pub(crate) fn injections(&self) -> Vec<Injection> {
         let mut injections = self.state().injections.clone();
@@ -246,14 +248,6 @@ impl InjectedFaults {
 
     pub(crate) fn is_applied(&self) -> bool {
         self.is_applied.load(Ordering::Relaxed)
-    }
-
-    /// Returns the state, with its random number generator initialized.
-    fn seeded_state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state();
-        // The seed need not be reproducible, because only the simulator replays faults.
-        state.random.get_or_insert_with(|| StdRng::seed_from_u64(crate::base::random::seed()));
-        state
     }
 
     pub(crate) fn delivery(&self, from: NodeId) -> Delivery {
@@ -335,11 +329,12 @@ mod tests {
     async fn partition_holds_back_messages_of_one_direction_until_it_heals() {
         let faults = InjectedFaults::default();
         let network = faults.network();
-        faults.block_incoming(&[]);
+        let partition = Injection::Partition { peers: Vec::new(), direction: Direction::In };
+        faults.inject(partition.clone(), &[]);
         assert_eq!(network.datagram(Flow::Outgoing), Delivery::Deliver);
         assert_eq!(network.datagram(Flow::Incoming), Delivery::Drop);
         assert_eq!(faults.heal(), 1);
-        faults.block_incoming(&[]);
+        faults.inject(partition, &[]);
         let mut message = std::pin::pin!(network.transmit(Flow::Incoming));
         assert!(tokio::time::timeout(2 * RETRANSMISSION_TIMEOUT, &mut message).await.is_err());
         faults.heal();

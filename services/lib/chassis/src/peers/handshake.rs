@@ -38,7 +38,7 @@ impl Links {
             return reject("OTHER_VERSION", message);
         }
         // The two versions of an algorithm must not mix, because each relies on its own rules.
-        if remote.is_textbook != self.0.is_textbook {
+        if remote.is_textbook != self.0.chassis.common.textbook {
             let textbook_node = if remote.is_textbook { &remote.name } else { &me.name };
             let message = format!(
                 "the nodes disagree: only {textbook_node} runs in textbook mode; give all nodes \

@@ -4,18 +4,15 @@
 //! [`StreamId`]), so both sides keep the same one.
 
 use std::cmp::Reverse;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use proto::ensemble::peers::v1::frame::Content;
 use proto::ensemble::peers::v1::{Frame, Stop};
 use protocol::NodeId;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
-use tokio_stream::Stream;
 
 use super::Peer;
 use super::liveness::Liveness;
@@ -37,30 +34,6 @@ pub(super) struct StreamId {
 impl StreamId {
     fn rank(self) -> (u64, Reverse<NodeId>) {
         (self.number, Reverse(self.opened_by))
-    }
-}
-
-/// The messages for a stream that this node opens. They wait until the handshake is over, so that
-/// none is lost if the other node rejects the stream in favor of its own.
-pub(super) enum AfterHandshake {
-    Waiting(oneshot::Receiver<Outgoing>),
-    Open(Outgoing),
-}
-
-impl Stream for AfterHandshake {
-    type Item = Frame;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
-        if let Self::Waiting(outgoing) = &mut *self {
-            match ready!(Pin::new(outgoing).poll(context)) {
-                Ok(outgoing) => *self = Self::Open(outgoing),
-                Err(_) => return Poll::Ready(None),
-            }
-        }
-        match &mut *self {
-            Self::Open(outgoing) => Pin::new(outgoing).poll_next(context),
-            Self::Waiting(_) => Poll::Pending,
-        }
     }
 }
 

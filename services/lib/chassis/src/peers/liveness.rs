@@ -90,7 +90,8 @@ impl Links {
     }
 
     fn status(&self, link: &mut PeerLink) -> PeerStatus {
-        let register = || self.0.reachability.peer(&link.destination().instance);
+        let register =
+            || self.0.chassis.telemetry.reachability().peer(&link.destination().instance);
         let status = link.liveness.status.clone().unwrap_or_else(register);
         link.liveness.status.insert(status).clone()
     }
@@ -137,7 +138,9 @@ impl Links {
 
     /// Stops reporting a lost peer once it is back, since the protocol may never contact it again.
     async fn check_for_return(self, peer: NodeId, address: String) {
-        if health::report_through(&self.0.connector, &address, "", CHECK_INTERVAL).await.is_ok()
+        if health::report_through(&self.0.chassis.connector, &address, "", CHECK_INTERVAL)
+            .await
+            .is_ok()
             && let Some(link) = self.links().get_mut(&peer)
         {
             link.liveness.report_until = None;

@@ -27,8 +27,8 @@ impl Links {
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         debug!(peer = name, "linked");
-        let traffic = self.0.traffic.to(&name);
-        let mut frames = Delayed::new(frames, &self.0.faults, Lane::IncomingData);
+        let traffic = self.0.chassis.traffic.to(&name);
+        let mut frames = Delayed::new(frames, &self.0.chassis.faults, Lane::IncomingData);
         let mut earlier_pieces = Vec::new();
         let mut is_peer_stopping = false;
         let result = loop {
@@ -81,14 +81,14 @@ impl Links {
     /// Returns the whole message, if this is its last piece.
     fn receive(&self, from: NodeId, piece: &Piece, earlier_pieces: &mut Vec<u8>) -> Option<Bytes> {
         // The driver will drop the message, so it must not count as a sign of life.
-        if !self.0.faults.is_partitioned_from(from) {
+        if !self.0.chassis.faults.is_partitioned_from(from) {
             let sent_at = Duration::from_micros(piece.sent_at_us);
             self.update_monitor(|monitor, now| monitor.on_piece(now, from, sent_at));
         }
         if piece.wants_confirmation {
             let sent_at_us = piece.sent_at_us;
             // The driver applies an injected delay, and the sender's span must last as long.
-            let delivery = match self.0.faults.signal_delivery(from) {
+            let delivery = match self.0.chassis.faults.signal_delivery(from) {
                 Delivery::Drop => Delivery::Deliver,
                 delivery @ (Delivery::Deliver | Delivery::Delay(_)) => delivery,
             };

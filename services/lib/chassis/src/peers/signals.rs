@@ -35,7 +35,7 @@ impl Links {
 
     /// Whether bulk data to or from this node is crossing a slow link.
     pub fn is_transferring(&self) -> bool {
-        self.0.waiting.transfer_wait().is_some()
+        self.0.chassis.waiting.transfer_wait().is_some()
     }
 
     /// Waits for a future that needs other nodes, and returns `None` after `limit`. While bulk data
@@ -48,7 +48,7 @@ impl Links {
             if let Ok(output) = clock::timeout(wait, &mut future).await {
                 return Some(output);
             }
-            wait = self.0.waiting.transfer_wait().filter(|_| Instant::now() < deadline)?;
+            wait = self.0.chassis.waiting.transfer_wait().filter(|_| Instant::now() < deadline)?;
         }
     }
 
@@ -68,7 +68,7 @@ impl Links {
             match output {
                 Output::Send(to, signal) => self.send_signal(to, Some(signal)),
                 Output::Connect(member) => self.connect(member),
-                Output::Transferring(_) if self.0.is_textbook => (),
+                Output::Transferring(_) if self.0.chassis.common.textbook => (),
                 Output::Transferring(peer) => self.0.inbox.offer_transferring(peer),
             }
         }
@@ -135,7 +135,7 @@ impl Links {
 
     fn signal_queue(&self) -> (mpsc::Sender<Frame>, Delayed<ReceiverStream<Frame>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
-        (sender, Delayed::new(ReceiverStream::new(receiver), &self.0.faults, Lane::Signals))
+        (sender, Delayed::new(ReceiverStream::new(receiver), &self.0.chassis.faults, Lane::Signals))
     }
 
     /// The link owns `sender`, so that the stream ends when the link closes.
@@ -145,9 +145,9 @@ impl Links {
             None => return,
         }
         self.update_monitor(|monitor, now| monitor.ping(now, from));
-        let mut frames = Delayed::new(incoming, &self.0.faults, Lane::Signals);
+        let mut frames = Delayed::new(incoming, &self.0.chassis.faults, Lane::Signals);
         while let Some(Ok(frame)) = frames.next().await {
-            let delivery = self.0.faults.signal_delivery(from);
+            let delivery = self.0.chassis.faults.signal_delivery(from);
             self.deliver(delivery, move |links| links.on_signal(from, frame));
         }
     }

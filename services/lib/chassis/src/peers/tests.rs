@@ -11,6 +11,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::*;
+use crate::client::channel::Connector;
 use crate::driver::inbox::{Inbox, InboxReceiver, Item};
 
 /// A protocol that never runs: the tests read its inbox.
@@ -83,12 +84,9 @@ fn new_links(
     inbox: Box<dyn AnyInbox>,
     hooks: Box<dyn Hooks>,
 ) -> Links {
-    let network = Network {
-        connector: Connector::new(None),
-        faults: InjectedFaults::default(),
-        monitor: SharedMonitor::new(identity.me.id, Duration::ZERO),
-    };
-    Links::new(network, Reporting::default(), identity, is_textbook, inbox, hooks)
+    let mut chassis = Chassis::for_test();
+    chassis.common.textbook = is_textbook;
+    Links::new(&chassis, identity, inbox, hooks)
 }
 
 impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {

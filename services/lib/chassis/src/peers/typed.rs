@@ -9,9 +9,9 @@ use protocol::{Input, NodeId, Protocol};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Hooks, Identity, Links, Network, Reporting, codec};
+use super::{Hooks, Identity, Links, codec};
 use crate::context::Chassis;
-use crate::driver::inbox::{Inbox, SharedMonitor};
+use crate::driver::inbox::Inbox;
 use crate::driver::traces::{Cause, HopSpans, SYSTEM};
 use crate::telemetry::Requests;
 
@@ -48,27 +48,14 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
         inbox: Inbox<P>,
         hooks: impl Hooks,
     ) -> Self {
-        let connector = chassis.connector.clone();
-        let reporting = Reporting {
-            traffic: chassis.traffic.clone(),
-            reachability: chassis.telemetry.reachability(),
-            instance: chassis.telemetry.instance().to_owned(),
-            waiting: chassis.waiting.clone(),
-        };
-        let telemetry = inbox.telemetry.clone();
-        let faults = chassis.faults.clone();
-        let is_textbook = chassis.common.textbook;
-        let monitor = SharedMonitor::new(identity.me.id, chassis.common.link_margin);
-        if !is_textbook {
-            inbox.monitor.get_or_init(|| monitor.clone());
-            chassis.waiting.report_transfers(monitor.clone());
+        let links = Links::new(chassis, identity, Box::new(inbox.clone()), Box::new(hooks));
+        if !chassis.common.textbook {
+            inbox.monitor.get_or_init(|| links.0.monitor.clone());
+            chassis.waiting.report_transfers(links.0.monitor.clone());
         }
-        let network = Network { connector, faults, monitor };
-        let links =
-            Links::new(network, reporting, identity, is_textbook, Box::new(inbox), Box::new(hooks));
         let requests = Requests::new(&chassis.telemetry, SYSTEM);
-        telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&links.0))));
-        links.maintain_until(chassis.shutdown.clone());
+        inbox.telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&links.0))));
+        links.maintain();
         links.report_to_observers();
         Self::from_links(links)
     }

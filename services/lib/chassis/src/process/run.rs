@@ -6,7 +6,6 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -21,14 +20,10 @@ use crate::base::{advice, disk};
 use crate::client::channel::Connector;
 use crate::client::health;
 use crate::context::Chassis;
-use crate::context::waiting::Waiting;
-use crate::driver::faults::InjectedFaults;
 use crate::process::role::{Role, listen_address};
 use crate::server::clear_text::permitted_address;
-use crate::telemetry::events::Events;
 use crate::telemetry::log_stream::Logs;
-use crate::telemetry::traffic::Traffic;
-use crate::telemetry::{self, Telemetry, log_limit, log_output};
+use crate::telemetry::{self, log_limit, log_output};
 
 /// The end of every role's `--help`.
 const OTEL_HELP: &str = "\
@@ -120,8 +115,9 @@ fn run_process(
     };
     let runtime = runtime.context("starting the runtime")?;
     let code = runtime.block_on(async {
-        let telemetry = start_telemetry(role, address, &common, &environment);
-        let started = telemetry.as_ref().ok().map(|(telemetry, _)| telemetry.clone());
+        let chassis = connector(address, &common)
+            .and_then(|connector| Chassis::new(role.name, address, environment.clone(), connector));
+        let started = chassis.as_ref().ok().map(|chassis| chassis.telemetry.clone());
         let logs = log_output::init(role.name, &common, started.as_deref())?;
         for warning in telemetry::warnings(&environment) {
             warn!("{warning}");
@@ -129,7 +125,7 @@ fn run_process(
         // Repeated for its warning about loopback, which could not be logged the first time.
         listen_address(role, &common, &environment)?;
         tokio::spawn(log_limit::run_periods());
-        let result = start_role(role, address, common, environment, logs, telemetry).await;
+        let result = start_role(role, chassis, logs).await;
         log_limit::end_period();
         match &result {
             Ok(()) => info!("stopped"),
@@ -145,12 +141,7 @@ fn run_process(
     code
 }
 
-fn start_telemetry(
-    role: &Role,
-    address: SocketAddr,
-    common: &CommonSettings,
-    environment: &Environment,
-) -> anyhow::Result<(Arc<Telemetry>, Connector)> {
+fn connector(address: SocketAddr, common: &CommonSettings) -> anyhow::Result<Connector> {
     let mut tls = common.tls_dir.as_deref().map(Path::new).map(Tls::read).transpose()?;
     if let Some(tls) = &mut tls {
         tls.optional = common.tls_optional;
@@ -162,40 +153,20 @@ fn start_telemetry(
     let connector = Connector::new(tls);
     // Fails early, before the role has touched its data.
     permitted_address(common.bound(address), connector.is_secure())?;
-    Ok((Arc::new(Telemetry::start(role.name, common, environment, &connector)?), connector))
+    Ok(connector)
 }
 
 async fn start_role(
-    role: &'static Role,
-    address: SocketAddr,
-    common: CommonSettings,
-    environment: Environment,
+    role: &Role,
+    chassis: anyhow::Result<Chassis>,
     logs: Logs,
-    telemetry: anyhow::Result<(Arc<Telemetry>, Connector)>,
 ) -> anyhow::Result<()> {
-    let (telemetry, connector) = telemetry?;
-    let shutdown = Shutdown::listen(common.exit_with_parent)?;
-    if common.faults != FaultAccess::Off {
+    let chassis = chassis?;
+    let shutdown = Shutdown::listen(chassis.common.exit_with_parent)?;
+    if chassis.common.faults != FaultAccess::Off {
         disk::record_unsynced_writes();
     }
-    let name = common.instance_name(&environment);
-    let chassis = Chassis {
-        role: role.name,
-        address,
-        listener: None,
-        ports: Vec::new(),
-        connector,
-        events: Events::new(name.as_deref().unwrap_or(role.name)),
-        traffic: Traffic::default(),
-        logs,
-        waiting: Waiting::default(),
-        faults: InjectedFaults::default(),
-        telemetry,
-        shutdown,
-        common,
-        environment,
-    };
-    (role.start)(chassis).await
+    (role.start)(Chassis { logs, shutdown, ..chassis }).await
 }
 
 fn help(role: &Role, program: &str) -> String {

@@ -9,11 +9,9 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::server::pacing::Pacer;
-
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 /// Longer frames are an error, which `h2` reports.
 const FRAME_LIMIT: usize = 1 << 14;
@@ -24,10 +22,9 @@ const EXTRA_FIELDS: u8 = 0x28;
 const AUTHORITY: u8 = 0x40 | 1;
 const USER_AGENT: u8 = 0x40 | 58;
 
-/// A connection whose requests are repaired. If the first request is valid, the checks stop.
+/// Reads a connection, and repairs its requests. If the first request is valid, the checks stop.
 pub(super) struct LenientAuthority<S> {
     stream: S,
-    pacer: Pacer,
     state: State,
     buffer: Vec<u8>,
     /// How many bytes at the start of `buffer` the reader may have.
@@ -44,8 +41,7 @@ enum State {
 
 impl<S> LenientAuthority<S> {
     pub(super) fn new(stream: S) -> Self {
-        let pacer = Pacer::new(PREFACE.len());
-        Self { stream, pacer, state: State::Preface, buffer: Vec::new(), checked: 0 }
+        Self { stream, state: State::Preface, buffer: Vec::new(), checked: 0 }
     }
 
     /// Checks the preface or the frame at the start of the buffer. Returns its length once it is
@@ -144,7 +140,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientAuthority<S> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.state == State::Off && this.buffer.is_empty() {
-            return this.pacer.poll_read(&mut this.stream, context, output);
+            return Pin::new(&mut this.stream).poll_read(context, output);
         }
         while this.checked == 0 {
             if let Some(length) = this.check_next() {
@@ -153,7 +149,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientAuthority<S> {
             }
             let mut bytes = [0; 4096];
             let mut read = ReadBuf::new(&mut bytes);
-            ready!(this.pacer.poll_read(&mut this.stream, context, &mut read))?;
+            ready!(Pin::new(&mut this.stream).poll_read(context, &mut read))?;
             this.buffer.extend_from_slice(read.filled());
             if read.filled().is_empty() {
                 this.state = State::Off;
@@ -163,36 +159,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientAuthority<S> {
         output.put_slice(this.buffer.drain(..count).as_slice());
         this.checked -= count;
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for LenientAuthority<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

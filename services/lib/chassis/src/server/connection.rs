@@ -31,6 +31,7 @@ use crate::server::idle::ActiveCalls;
 use crate::server::listener::accept;
 use crate::server::middleware::Calls;
 use crate::server::overload::PortKind;
+use crate::server::pacing::Pacer;
 use crate::server::rights::{Rights, common_name, denial};
 use crate::server::routes::{ResponseFuture, Routes};
 use crate::server::services::OtherUser;
@@ -192,8 +193,7 @@ impl Port {
         });
         let mut shutdown = self.shutdown;
         let builder = http_builder();
-        let connection =
-            builder.serve_connection(TokioIo::new(LenientAuthority::new(stream)), service);
+        let connection = builder.serve_connection(TokioIo::new(filter_input(stream)), service);
         tokio::pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => Some(result),
@@ -212,6 +212,11 @@ impl Port {
             debug!(%peer, %error, "connection ended");
         }
     }
+}
+
+fn filter_input(stream: Box<dyn Stream>) -> impl Stream {
+    let (reader, writer) = tokio::io::split(stream);
+    tokio::io::join(LenientAuthority::new(Pacer::new(reader)), writer)
 }
 
 async fn no_request_in_time(has_request: &AtomicBool) {

@@ -4,20 +4,16 @@ use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 
-const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// Longer values of `grpc-timeout` are reduced to this.
 const DEADLINE_LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Reads the `grpc-timeout` of a call. Returns `None` if it is absent or malformed.
 pub fn time_left(metadata: &MetadataMap) -> Option<Duration> {
-    parse(metadata.get(TIMEOUT_HEADER)?.to_str().ok()?)
+    time_left_in_headers(metadata.as_ref())
 }
 
 pub(crate) fn time_left_in_headers(headers: &http::HeaderMap) -> Option<Duration> {
-    parse(headers.get(TIMEOUT_HEADER)?.to_str().ok()?)
-}
-
-fn parse(text: &str) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let value: u64 = digits.parse().ok()?;
     let time = match unit {

@@ -131,20 +131,11 @@ impl Chassis {
     fn with_observer(&self, node: &str, services: Services, request_view: ViewRequest) -> Services {
         self.telemetry.set_node_name(node);
         let observer = Observer {
-            role: self.role,
+            chassis: self.clone(),
             node: node.into(),
-            instance: self.telemetry.instance().into(),
             started: Instant::now(),
-            is_textbook: self.common.textbook,
-            events: self.events.clone(),
-            traffic: self.traffic.clone(),
-            logs: self.logs.clone(),
-            spans: self.telemetry.shared_spans(),
-            faults: self.faults.clone(),
-            waiting: self.waiting.clone(),
             request_view,
             ready: services.ready.iter().map(|(_, ready)| ready.clone()).collect(),
-            shutdown: self.shutdown.clone(),
         };
         services.with(ObserveServiceServer::new(observer))
     }
@@ -182,7 +173,8 @@ impl Chassis {
             others.push(("metrics", address, port));
         }
         let address = permitted_address(self.common.bound(self.address), is_secure)?;
-        let listener = match self.listener.take() {
+        let open = self.listener.lock().expect("not poisoned").take();
+        let listener = match open {
             Some(listener) => listener,
             None => listen(address, &self.shutdown).await?,
         };

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::base::disk;
 use crate::base::platform::{Signal, send_signal};
-use crate::base::status::invalid;
+use crate::base::status::{RpcResult, invalid};
 use crate::client::inject::{self, Injection};
 use crate::driver::faults::InjectedFaults;
 
@@ -49,118 +49,81 @@ fn period(period_ms: u32) -> Result<Duration, Status> {
 
 #[tonic::async_trait]
 impl FaultService for FaultInjector {
-    async fn describe(
-        &self,
-        _: Request<DescribeRequest>,
-    ) -> Result<Response<DescribeResponse>, Status> {
+    async fn describe(&self, _: Request<DescribeRequest>) -> RpcResult<DescribeResponse> {
         let peer_name = self.names.as_ref().map(|(name, _)| name.clone());
         Ok(Response::new(DescribeResponse { peer_name }))
     }
 
-    async fn suspend(
-        &self,
-        request: Request<SuspendRequest>,
-    ) -> Result<Response<SuspendResponse>, Status> {
+    async fn suspend(&self, request: Request<SuspendRequest>) -> RpcResult<SuspendResponse> {
         self.faults.pause(period(request.get_ref().period_ms)?);
         Ok(Response::new(SuspendResponse {}))
     }
 
-    async fn partition(
-        &self,
-        request: Request<PartitionRequest>,
-    ) -> Result<Response<PartitionResponse>, Status> {
+    async fn partition(&self, request: Request<PartitionRequest>) -> RpcResult<PartitionResponse> {
         let request = request.into_inner();
-        let direction = request.direction();
         let find_peer = |name: &String| {
             let id = self.names.as_ref().and_then(|(_, find)| find(name));
             id.ok_or_else(|| invalid("peers", format!("unknown peer '{name}'")))
         };
         let peers = request.peers.iter().map(find_peer).collect::<Result<Vec<_>, _>>()?;
-        warn!(peers = ?request.peers, ?direction, "fault: partition");
-        if direction != Direction::Out {
-            self.faults.block_incoming(&peers);
-        }
-        if direction != Direction::In {
-            self.faults.block_outgoing(&peers);
-        }
-        let direction = match direction {
+        let direction = match request.direction() {
             Direction::Unspecified => inject::Direction::Both,
             Direction::In => inject::Direction::In,
             Direction::Out => inject::Direction::Out,
         };
-        self.faults.record(Injection::Partition { peers: request.peers, direction });
+        self.faults.inject(Injection::Partition { peers: request.peers, direction }, &peers);
         Ok(Response::new(PartitionResponse {}))
     }
 
-    async fn delay(
-        &self,
-        request: Request<DelayRequest>,
-    ) -> Result<Response<DelayResponse>, Status> {
+    async fn delay(&self, request: Request<DelayRequest>) -> RpcResult<DelayResponse> {
         let DelayRequest { min_ms, max_ms } = *request.get_ref();
         if min_ms > max_ms || max_ms > 60_000 {
             return Err(invalid("max_ms", "must be between min_ms and 60,000"));
         }
-        warn!(min_ms, max_ms, "fault: delay");
-        let time = |ms| Duration::from_millis(u64::from(ms));
-        self.faults.set_delay(time(min_ms)..=time(max_ms));
-        self.faults.record(Injection::Delay { min_ms, max_ms });
+        self.faults.inject(Injection::Delay { min_ms, max_ms }, &[]);
         Ok(Response::new(DelayResponse {}))
     }
 
-    async fn drop(&self, request: Request<DropRequest>) -> Result<Response<DropResponse>, Status> {
+    async fn drop(&self, request: Request<DropRequest>) -> RpcResult<DropResponse> {
         let probability = request.get_ref().probability;
         if !(0.0..=1.0).contains(&probability) {
             return Err(invalid("probability", "must be between 0 and 1"));
         }
-        warn!(probability, "fault: drop");
-        self.faults.set_drop_probability(probability);
-        self.faults.record(Injection::Loss { probability });
+        self.faults.inject(Injection::Loss { probability }, &[]);
         Ok(Response::new(DropResponse {}))
     }
 
     async fn limit_bandwidth(
         &self,
         request: Request<LimitBandwidthRequest>,
-    ) -> Result<Response<LimitBandwidthResponse>, Status> {
+    ) -> RpcResult<LimitBandwidthResponse> {
         let kilobits_per_second = request.get_ref().kilobits_per_second;
         if kilobits_per_second == 0 {
             return Err(invalid("kilobits_per_second", "must be at least 1"));
         }
         self.require_peer_links()?;
-        warn!(kilobits_per_second, "fault: limited bandwidth");
-        self.faults.set_bandwidth(kilobits_per_second);
-        self.faults.record(Injection::Bandwidth { kilobits_per_second });
+        self.faults.inject(Injection::Bandwidth { kilobits_per_second }, &[]);
         Ok(Response::new(LimitBandwidthResponse {}))
     }
 
-    async fn slow_links(
-        &self,
-        request: Request<SlowLinksRequest>,
-    ) -> Result<Response<SlowLinksResponse>, Status> {
+    async fn slow_links(&self, request: Request<SlowLinksRequest>) -> RpcResult<SlowLinksResponse> {
         let SlowLinksRequest { delay_ms, ramp_ms } = *request.get_ref();
         if !(1..=60_000).contains(&delay_ms) {
             return Err(invalid("delay_ms", "must be between 1 and 60,000"));
         }
         self.require_peer_links()?;
-        warn!(delay_ms, ramp_ms, "fault: slow links");
-        let time = |ms| Duration::from_millis(u64::from(ms));
-        self.faults.set_slow_link(time(delay_ms), time(ramp_ms));
-        self.faults.record(Injection::Slow { delay_ms, ramp_ms });
+        self.faults.inject(Injection::Slow { delay_ms, ramp_ms }, &[]);
         Ok(Response::new(SlowLinksResponse {}))
     }
 
-    async fn stall_disk(
-        &self,
-        request: Request<StallDiskRequest>,
-    ) -> Result<Response<StallDiskResponse>, Status> {
+    async fn stall_disk(&self, request: Request<StallDiskRequest>) -> RpcResult<StallDiskResponse> {
         let for_ms = request.get_ref().period_ms;
-        disk::stall(period(for_ms)?);
-        warn!(for_ms, "fault: stalled disk");
-        self.faults.record(Injection::Stall { for_ms });
+        period(for_ms)?;
+        self.faults.inject(Injection::Stall { for_ms }, &[]);
         Ok(Response::new(StallDiskResponse {}))
     }
 
-    async fn stop(&self, _: Request<StopRequest>) -> Result<Response<StopResponse>, Status> {
+    async fn stop(&self, _: Request<StopRequest>) -> RpcResult<StopResponse> {
         warn!("fault: stop");
         let signaled = send_signal(process::id(), Signal::Terminate);
         signaled.map_err(|error| {
@@ -169,16 +132,13 @@ impl FaultService for FaultInjector {
         Ok(Response::new(StopResponse {}))
     }
 
-    async fn heal(&self, _: Request<HealRequest>) -> Result<Response<HealResponse>, Status> {
+    async fn heal(&self, _: Request<HealRequest>) -> RpcResult<HealResponse> {
         warn!("fault: healed");
         let affected_messages = self.faults.heal() + disk::heal_stall();
         Ok(Response::new(HealResponse { affected_messages }))
     }
 
-    async fn unblock(
-        &self,
-        request: Request<UnblockRequest>,
-    ) -> Result<Response<UnblockResponse>, Status> {
+    async fn unblock(&self, request: Request<UnblockRequest>) -> RpcResult<UnblockResponse> {
         for peer in &request.get_ref().peers {
             let id = self.names.as_ref().and_then(|(_, find)| find(peer));
             if id.is_some_and(|id| self.faults.unblock(id, peer)) {
@@ -188,10 +148,7 @@ impl FaultService for FaultInjector {
         Ok(Response::new(UnblockResponse {}))
     }
 
-    async fn crash(
-        &self,
-        request: Request<CrashRequest>,
-    ) -> Result<Response<CrashResponse>, Status> {
+    async fn crash(&self, request: Request<CrashRequest>) -> RpcResult<CrashResponse> {
         if request.get_ref().lose_unsynced_writes {
             warn!("fault: power loss");
             disk::lose_power();

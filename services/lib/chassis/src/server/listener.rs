@@ -83,7 +83,7 @@ impl Chassis {
             Err(_) => listen((wanted.ip(), 0).into(), &self.shutdown).await?,
         };
         self.address = listener.local_addr()?;
-        self.listener = Some(listener);
+        *self.listener.lock().expect("not poisoned") = Some(listener);
         Ok(self.address != wanted)
     }
 

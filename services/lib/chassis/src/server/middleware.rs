@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use axum::body::Bytes;
+use futures_util::stream::poll_fn;
 use http::{HeaderMap, Request, Response};
-use http_body_util::BodyExt as _;
-use hyper::body::{Frame, Incoming};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Body as _, Incoming};
 use prost::Message as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -266,7 +266,7 @@ impl Call {
         response.map(|mut body| {
             if self.kind.is_long_lived && self.kind.starts_trace && self.request.span().is_sampled()
             {
-                body = Body::new(TracedBody { body, span: self.request.span().detached() });
+                body = traced(body, self.request.span().detached());
             }
             let body = WatchedBody::response(body, self.active.as_ref());
             Body::new(body.map_frame(move |frame| {
@@ -311,28 +311,13 @@ impl Drop for Call {
     }
 }
 
-/// The body of a streamed response. Its handler has already returned and does its work whenever the
-/// stream is polled, so each poll needs the request's span.
-struct TracedBody {
-    body: Body,
-    span: Span,
-}
-
-impl hyper::body::Body for TracedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let _entered = self.span.enter();
-        Pin::new(&mut self.body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
+/// Wraps the body of a streamed response. Its handler has already returned and does its work
+/// whenever the stream is polled, so each poll needs the request's span.
+fn traced(mut body: Body, span: Span) -> Body {
+    Body::new(StreamBody::new(poll_fn(move |context| {
+        let _entered = span.enter();
+        Pin::new(&mut body).poll_frame(context)
+    })))
 }
 
 async fn encode_on_another_thread(

@@ -1,6 +1,7 @@
 //! `ensemble.observe.v1.ObserveService`, which all roles share: streams the view, events, traffic,
 //! log and spans of a process.
 
+use std::mem::discriminant;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +19,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use crate::base::advice::{self, Runtime};
-use crate::base::shutdown::Shutdown;
-use crate::client::inject::Injection;
-use crate::context::waiting::Waiting;
-use crate::driver::faults::InjectedFaults;
-use crate::telemetry::events::Events;
-use crate::telemetry::log_stream::{LogSubscription, Logs};
-use crate::telemetry::traffic::Traffic;
+use crate::context::Chassis;
+use crate::telemetry::log_stream::LogSubscription;
 
 /// Responses buffered for each watcher.
 const RESPONSE_LIMIT: usize = 16;
@@ -37,21 +33,12 @@ pub(crate) type ViewRequest =
 
 #[derive(Clone)]
 pub(crate) struct Observer {
-    pub(crate) role: &'static str,
+    pub(crate) chassis: Chassis,
     pub(crate) node: String,
-    pub(crate) instance: String,
     pub(crate) started: Instant,
-    pub(crate) is_textbook: bool,
-    pub(crate) events: Events,
-    pub(crate) traffic: Traffic,
-    pub(crate) logs: Logs,
-    pub(crate) spans: broadcast::Sender<Bytes>,
-    pub(crate) faults: InjectedFaults,
-    pub(crate) waiting: Waiting,
     pub(crate) request_view: ViewRequest,
     /// The readiness of each service that has one.
     pub(crate) ready: Vec<watch::Receiver<bool>>,
-    pub(crate) shutdown: Shutdown,
 }
 
 #[tonic::async_trait]
@@ -71,14 +58,26 @@ impl ObserveService for Observer {
         let min_level = LogLevel::try_from(logs).map_err(|_| {
             Status::invalid_argument(format!("logs must be a LogLevel, but is {logs}"))
         })?;
-        if self.events.subscriber_count() >= WATCHER_LIMIT {
+        if self.chassis.events.subscriber_count() >= WATCHER_LIMIT {
             let reason = format!("there are already {WATCHER_LIMIT} watchers; close one");
             return Err(Status::resource_exhausted(reason));
         }
         let (responses, receiver) = mpsc::channel(RESPONSE_LIMIT);
-        let spans = spans.then(|| self.spans.subscribe());
-        let watcher = Watcher { spans, ..self.watcher(traffic, min_level, responses) };
-        let mut shutdown = self.shutdown.clone();
+        let Chassis { events, logs, telemetry, shutdown, .. } = &self.chassis;
+        let watcher = Watcher {
+            observer: self.clone(),
+            events: events.subscribe(),
+            wants_traffic: traffic,
+            logs: (min_level != LogLevel::Unspecified).then(|| logs.watch(min_level)),
+            spans: spans.then(|| telemetry.subscribe_to_spans()),
+            known: vec![
+                Payload::Faults("[]".into()),
+                Payload::Waiting(String::new()),
+                Payload::Traffic(TrafficReport::default()),
+            ],
+            responses,
+        };
+        let mut shutdown = shutdown.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = shutdown.requested() => (),
@@ -89,56 +88,27 @@ impl ObserveService for Observer {
     }
 
     async fn ping(&self, _: Request<PingRequest>) -> Result<Response<PingResponse>, Status> {
-        self.faults.delay_client_ping().await;
+        self.chassis.faults.delay_client_ping().await;
         Ok(Response::new(PingResponse {
-            instance: self.instance.clone(),
-            role: self.role.to_owned(),
+            instance: self.chassis.telemetry.instance().to_owned(),
+            role: self.chassis.role.to_owned(),
             node: self.node.clone(),
             is_started_by_hand: matches!(advice::runtime(), Runtime::ByHand { .. }),
         }))
     }
 }
 
-impl Observer {
-    fn watcher(&self, traffic: bool, min_level: LogLevel, responses: Responses) -> Watcher {
-        Watcher {
-            observer: self.clone(),
-            events: self.events.subscribe(),
-            traffic: traffic.then(|| self.traffic.clone()),
-            logs: (min_level != LogLevel::Unspecified).then(|| self.logs.watch(min_level)),
-            spans: None,
-            last_ready: None,
-            last_waiting: String::new(),
-            last_view: None,
-            last_faults: Vec::new(),
-            sent: TrafficReport::default(),
-            responses,
-        }
-    }
-}
-
-type Responses = mpsc::Sender<Result<WatchResponse, Status>>;
-
 struct Watcher {
     observer: Observer,
     events: broadcast::Receiver<Arc<str>>,
-    /// `None` if it was not requested.
-    traffic: Option<Traffic>,
+    wants_traffic: bool,
     /// `None` if it was not requested.
     logs: Option<LogSubscription>,
     /// `None` if they were not requested.
     spans: Option<broadcast::Receiver<Bytes>>,
-    /// The last readiness that was sent.
-    last_ready: Option<bool>,
-    /// The last wait that was sent.
-    last_waiting: String,
-    /// The last view that was sent.
-    last_view: Option<serde_json::Value>,
-    /// The last faults that were sent.
-    last_faults: Vec<Injection>,
-    /// The last traffic that was sent.
-    sent: TrafficReport,
-    responses: Responses,
+    /// The state that the watcher has been sent or assumes, with at most one payload of each kind.
+    known: Vec<Payload>,
+    responses: mpsc::Sender<Result<WatchResponse, Status>>,
 }
 
 impl Watcher {
@@ -150,7 +120,6 @@ impl Watcher {
             ticks
         });
         let [mut view_ticks, mut ready_ticks, mut traffic_ticks] = ticks;
-        let has_readiness = !self.observer.ready.is_empty();
         loop {
             let payload = tokio::select! {
                 biased;
@@ -165,23 +134,23 @@ impl Watcher {
                     Some(faults) => Some(faults),
                     None => {
                         let Some(view) = (self.observer.request_view)().await else { return };
-                        self.changed_view(view)
+                        self.changed(Payload::View(view.to_string()))
                     }
                 },
                 _ = ready_ticks.tick() => {
-                    let readiness = has_readiness.then(|| self.changed_readiness()).flatten();
-                    readiness.or_else(|| self.changed_waiting())
+                    let waiting = Payload::Waiting(self.observer.chassis.waiting.text());
+                    self.changed_readiness().or_else(|| self.changed(waiting))
                 }
-                _ = traffic_ticks.tick() => self.changed_traffic(),
+                _ = traffic_ticks.tick(), if self.wants_traffic => self.changed_traffic(),
                 batch = next_spans(&mut self.spans) => batch,
                 line = next_log_line(&mut self.logs) => Some(line),
             };
-            let Observer { role, node, started, .. } = &self.observer;
+            let Observer { chassis, node, started, .. } = &self.observer;
             let response = WatchResponse {
-                role: (*role).into(),
+                role: chassis.role.into(),
                 node: node.clone(),
                 since_start_us: started.elapsed().as_micros() as u64,
-                is_textbook: self.observer.is_textbook,
+                is_textbook: chassis.common.textbook,
                 payload,
             };
             if response.payload.is_some() && self.responses.send(Ok(response)).await.is_err() {
@@ -190,42 +159,30 @@ impl Watcher {
         }
     }
 
+    /// Returns a part of the process's state, unless the watcher already knows it.
+    fn changed(&mut self, state: Payload) -> Option<Payload> {
+        if self.known.contains(&state) {
+            return None;
+        }
+        self.known.retain(|known| discriminant(known) != discriminant(&state));
+        self.known.push(state.clone());
+        Some(state)
+    }
+
     fn changed_faults(&mut self) -> Option<Payload> {
-        let faults =
-            Some(self.observer.faults.injections()).filter(|faults| *faults != self.last_faults)?;
-        self.last_faults = faults;
-        serde_json::to_string(&self.last_faults).ok().map(Payload::Faults)
+        let faults = serde_json::to_string(&self.observer.chassis.faults.injections()).ok()?;
+        self.changed(Payload::Faults(faults))
     }
 
-    fn changed_view(&mut self, view: serde_json::Value) -> Option<Payload> {
-        let changed = self.last_view.as_ref() != Some(&view);
-        changed.then(|| Payload::View(self.last_view.insert(view).to_string()))
-    }
-
-    /// Returns the readiness of the process if it has changed.
     fn changed_readiness(&mut self) -> Option<Payload> {
-        let ready = self.observer.ready.iter().all(|ready| *ready.borrow());
-        (self.last_ready.replace(ready) != Some(ready)).then_some(Payload::Ready(ready))
-    }
-
-    fn changed_waiting(&mut self) -> Option<Payload> {
-        let waiting =
-            Some(self.observer.waiting.text()).filter(|text| *text != self.last_waiting)?;
-        self.last_waiting.clone_from(&waiting);
-        Some(Payload::Waiting(waiting))
+        let is_ready = self.observer.ready.iter().map(|ready| *ready.borrow()).min()?;
+        self.changed(Payload::Ready(is_ready))
     }
 
     fn changed_traffic(&mut self) -> Option<Payload> {
-        let traffic = self.traffic.as_ref()?;
-        let sent = TrafficReport {
-            sent: traffic.sent().into_iter().collect(),
-            linked: traffic.linked().collect(),
-        };
-        if self.sent == sent {
-            return None;
-        }
-        self.sent = sent.clone();
-        Some(Payload::Traffic(sent))
+        let traffic = &self.observer.chassis.traffic;
+        let sent = traffic.sent().into_iter().collect();
+        self.changed(Payload::Traffic(TrafficReport { sent, linked: traffic.linked().collect() }))
     }
 }
 
@@ -254,20 +211,11 @@ mod tests {
 
     fn observer() -> Observer {
         Observer {
-            role: "test-node",
+            chassis: Chassis::for_test(),
             node: "A".into(),
-            instance: "test-a".into(),
             started: Instant::now(),
-            is_textbook: false,
-            events: Events::new("node"),
-            traffic: Traffic::default(),
-            logs: Logs::default(),
-            spans: broadcast::Sender::new(1),
-            faults: InjectedFaults::default(),
-            waiting: Waiting::default(),
             request_view: Arc::new(|| Box::pin(async { Some(json!({ "idle": true })) })),
             ready: Vec::new(),
-            shutdown: Shutdown::default(),
         }
     }
 
@@ -286,25 +234,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn traffic_is_sent_only_when_it_changed() {
-        let (responses, _receiver) = mpsc::channel(1);
+    async fn traffic_is_sent_only_on_request() {
         let observer = observer();
-        let mut watcher = observer.watcher(true, LogLevel::Unspecified, responses);
-        assert_eq!(watcher.changed_traffic(), None, "there are no peers");
-        let counter = observer.traffic.to("B");
-        let sent = |count| {
-            let sent = [("B".into(), count)].into();
-            Some(Payload::Traffic(TrafficReport { sent, ..TrafficReport::default() }))
-        };
-        assert_eq!(watcher.changed_traffic(), sent(0));
-        assert_eq!(watcher.changed_traffic(), None);
-        counter.count();
-        counter.count();
-        assert_eq!(watcher.changed_traffic(), sent(2));
-        assert_eq!(watcher.changed_traffic(), None);
-        watcher.traffic = None;
-        counter.count();
-        assert_eq!(watcher.changed_traffic(), None, "traffic was not requested");
+        let request = WatchRequest { traffic: true, ..WatchRequest::default() };
+        let mut subscribed = watch(&observer, request).await.unwrap();
+        let mut without_traffic = watch(&observer, WatchRequest::default()).await.unwrap();
+        for stream in [&mut subscribed, &mut without_traffic] {
+            assert!(matches!(next_payload(stream).await, Payload::View(_)));
+        }
+        observer.chassis.traffic.to("B").count();
+        let report = TrafficReport { sent: [("B".into(), 1)].into(), ..TrafficReport::default() };
+        assert_eq!(next_payload(&mut subscribed).await, Payload::Traffic(report));
+        observer.chassis.events.publish("it goes on");
+        assert!(matches!(next_payload(&mut without_traffic).await, Payload::Event(_)));
     }
 
     #[tokio::test]
@@ -332,13 +274,13 @@ mod tests {
         for stream in [&mut subscribed, &mut without_logs] {
             assert!(matches!(next_payload(stream).await, Payload::View(_)));
         }
-        let log = tracing_subscriber::registry().with(observer.logs.clone());
+        let log = tracing_subscriber::registry().with(observer.chassis.logs.clone());
         tracing::subscriber::with_default(log, || tracing::warn!(reason = "x", "it broke"));
         let Payload::Log(line) = next_payload(&mut subscribed).await else {
             panic!("a line is next")
         };
         assert_eq!((line.level(), &*line.message), (LogLevel::Warn, "it broke"));
-        observer.events.publish("it goes on");
+        observer.chassis.events.publish("it goes on");
         assert_eq!(next_payload(&mut without_logs).await, Payload::Event("it goes on".into()));
     }
 

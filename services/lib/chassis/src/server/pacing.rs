@@ -13,13 +13,16 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, yield_now};
 
+use crate::server::authority::PREFACE;
+
 /// A connection pauses after this many frames that begin or end a request.
 const FRAMES_LIMIT: usize = 64;
 /// Paused connections continue one by one, and all other tasks run in between.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 /// Reads a connection. In any protocol but HTTP/2, the pauses come at arbitrary bytes.
-pub(super) struct Pacer {
+pub(super) struct Pacer<S> {
+    stream: S,
     /// The frames that count toward the limit, since the connection last had to wait.
     frames: usize,
     /// The bytes before the next frame header, and the part of that header that has arrived.
@@ -30,15 +33,9 @@ pub(super) struct Pacer {
     pause: Option<JoinHandle<()>>,
 }
 
-impl Pacer {
-    /// The first frame follows a preface of this length.
-    pub(super) fn new(skip: usize) -> Self {
-        Self { frames: 0, skip, header: Vec::new(), rest: Bytes::new(), pause: None }
-    }
-
-    pub(super) fn poll_read(
-        &mut self,
-        stream: &mut (impl AsyncRead + Unpin),
+impl<S: AsyncRead + Unpin> AsyncRead for Pacer<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         output: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
@@ -55,7 +52,7 @@ impl Pacer {
             return Poll::Ready(Ok(()));
         }
         let start = output.filled().len();
-        if Pin::new(stream).poll_read(context, output)?.is_pending() {
+        if Pin::new(&mut self.stream).poll_read(context, output)?.is_pending() {
             self.frames = 0;
             return Poll::Pending;
         }
@@ -63,6 +60,13 @@ impl Pacer {
         self.rest = Bytes::copy_from_slice(&output.filled()[end..]);
         output.set_filled(end);
         Poll::Ready(Ok(()))
+    }
+}
+
+impl<S> Pacer<S> {
+    pub(super) fn new(stream: S) -> Self {
+        let skip = PREFACE.len();
+        Self { stream, frames: 0, skip, header: Vec::new(), rest: Bytes::new(), pause: None }
     }
 
     /// Returns how many of these bytes are within the limit.
@@ -100,14 +104,13 @@ mod tests {
     /// Returns how many frames of this kind have been read at each pause, and at the end.
     async fn frames_per_turn(kind: u8) -> Vec<usize> {
         let input: Vec<_> = (0..200).flat_map(|n| [0, 0, 1, kind, 0, 0, 0, 0, 1, n]).collect();
-        let mut stream = &input[..];
-        let mut pacer = Pacer::new(0);
+        let mut pacer = Pacer { skip: 0, ..Pacer::new(&input[..]) };
         let mut bytes = [0; 2_000];
         let mut output = ReadBuf::new(&mut bytes);
         let mut ends = Vec::new();
         poll_fn(|context| {
             while 0 < output.remaining()
-                && pacer.poll_read(&mut stream, context, &mut output).is_ready()
+                && Pin::new(&mut pacer).poll_read(context, &mut output).is_ready()
             {}
             ends.push(output.filled().len().div_ceil(10));
             if output.remaining() == 0 { Poll::Ready(()) } else { Poll::Pending }

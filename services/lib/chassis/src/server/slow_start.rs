@@ -3,6 +3,7 @@
 
 use std::future::{pending, ready};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -52,20 +53,8 @@ impl Chassis {
 
     /// Returns a chassis for a server that can stop without ending the process.
     fn temporary(&self, shutdown: Shutdown) -> Self {
-        Self {
-            listener: None,
-            ports: self.ports.clone(),
-            waiting: Waiting::default(),
-            common: CommonSettings { grace: GRACE, ..self.common.clone() },
-            environment: self.environment.clone(),
-            shutdown,
-            connector: self.connector.clone(),
-            events: self.events.clone(),
-            traffic: self.traffic.clone(),
-            logs: self.logs.clone(),
-            faults: self.faults.clone(),
-            telemetry: self.telemetry.clone(),
-            ..*self
-        }
+        let common = CommonSettings { grace: GRACE, ..self.common.clone() };
+        let waiting = Waiting::default();
+        Self { listener: Arc::default(), waiting, common, shutdown, ..self.clone() }
     }
 }

@@ -4,17 +4,14 @@
 //!
 //! - `connection.rs`: gRPC and HTTP connections to the collector, with or without TLS.
 //! - `outage.rs`: the retries and the single warning while a destination is down.
-//! - `own_spans.rs`: how the console receives its own spans.
 //! - `settings.rs`: the standard `OTEL_*` variables.
-//! - `shared_spans.rs`: how the consoles of several machines receive spans.
+//! - `shared_spans.rs`: how a console receives its own spans, and those of other machines.
 
 mod connection;
 mod outage;
-mod own_spans;
 pub(super) mod settings;
 mod shared_spans;
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +22,6 @@ use opentelemetry_otlp::{
     ExporterBuildError, LogExporter, MetricExporter, Protocol, RetryPolicy, SpanExporter,
     WithExportConfig, WithHttpConfig, WithTonicConfig,
 };
-use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::{self, BatchLogProcessor, SdkLoggerProvider};
 use opentelemetry_sdk::metrics::{MeterProviderBuilder, PeriodicReader, SdkMeterProvider};
@@ -38,7 +34,6 @@ use tonic::transport::Channel;
 
 use self::connection::HttpClient;
 use self::outage::{BackoffExporter, Outages};
-use self::own_spans::{OwnSpans, Store};
 use self::settings::{Batching, Signal, number_or};
 use self::shared_spans::{BATCHES_LIMIT, SharedSpans};
 use super::log_export::Defaults;
@@ -52,6 +47,7 @@ const CONSOLE_TIMEOUT: Duration = Duration::from_secs(10);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The SDK's providers, with the exporters that the settings ask for.
+#[derive(Debug)]
 pub(super) struct Providers {
     /// `None` if traces have no destination.
     pub(super) traces: Option<SdkTracerProvider>,
@@ -64,14 +60,7 @@ pub(super) struct Providers {
     pub(super) instance: String,
     /// The batches of spans for observers.
     pub(super) shared_spans: broadcast::Sender<Bytes>,
-    own_spans: Store,
     outages: Arc<Outages>,
-}
-
-impl fmt::Debug for Providers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Providers").finish_non_exhaustive()
-    }
 }
 
 impl Providers {
@@ -86,8 +75,7 @@ impl Providers {
         let resource = super::resource::describe(role, common, environment);
         let shared_spans = broadcast::Sender::new(BATCHES_LIMIT);
         let exporters = Exporters { environment, outages: Arc::default(), shared_spans };
-        let own_spans = Store::default();
-        let traces = exporters.tracer_provider(role, common, connector, &own_spans, &resource)?;
+        let traces = exporters.tracer_provider(role, common, connector, &resource)?;
         let exporter = exporters.to_collector(Signal::Metrics, |link| match link {
             Link::Grpc(grpc) => grpc.apply(MetricExporter::builder().with_tonic()).build(),
             Link::Http(http) => http.apply(MetricExporter::builder().with_http()).build(),
@@ -117,21 +105,7 @@ impl Providers {
         let instance = instance.to_string();
         let metrics = metrics.with_resource(resource).build();
         let Exporters { outages, shared_spans, .. } = exporters;
-        Ok(Self {
-            traces,
-            metrics,
-            pushes_metrics,
-            logs,
-            instance,
-            shared_spans,
-            own_spans,
-            outages,
-        })
-    }
-
-    pub(super) fn store_own_spans(&self, store: Box<dyn Fn(ResourceSpans) + Send + Sync>) {
-        // The console has only one store.
-        let _ = self.own_spans.set(store);
+        Ok(Self { traces, metrics, pushes_metrics, logs, instance, shared_spans, outages })
     }
 
     /// Exports what is still queued. Whatever takes longer than [`FLUSH_TIMEOUT`] is lost.
@@ -164,16 +138,13 @@ impl Exporters<'_> {
         role: &str,
         common: &CommonSettings,
         connector: &Connector,
-        own_spans: &Store,
         resource: &Resource,
     ) -> anyhow::Result<Option<SdkTracerProvider>> {
         if Signal::Traces.is_off(self.environment) {
             return Ok(None);
         }
-        let is_console = role == CONSOLE_ROLE;
         let console = match &common.console_url {
-            _ if is_console => None,
-            _ if common.share_spans => {
+            _ if common.share_spans || role == CONSOLE_ROLE => {
                 let batches = self.shared_spans.clone();
                 Some(self.batched(SharedSpans { batches, resource: resource.clone() }))
             }
@@ -184,14 +155,10 @@ impl Exporters<'_> {
             Link::Grpc(grpc) => grpc.apply(SpanExporter::builder().with_tonic()).build(),
             Link::Http(http) => http.apply(SpanExporter::builder().with_http()).build(),
         })?;
-        if !is_console && console.is_none() && collector.is_none() {
+        if console.is_none() && collector.is_none() {
             return Ok(None);
         }
         let mut provider = SdkTracerProvider::builder().with_resource(resource.clone());
-        if is_console {
-            let store = own_spans.clone();
-            provider = provider.with_span_processor(OwnSpans { store, resource: resource.into() });
-        }
         for processor in console.into_iter().chain(collector.map(|each| self.batched(each))) {
             provider = provider.with_span_processor(processor);
         }

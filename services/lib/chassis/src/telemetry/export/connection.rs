@@ -2,9 +2,7 @@
 //!
 //! A collector is outside the cluster, so it never sees the cluster's own certificates.
 
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -12,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use axum::body::Bytes;
 use http::header::{HOST, RETRY_AFTER};
 use http::uri::{Authority, PathAndQuery};
-use http::{Request, Response, Uri};
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -74,60 +72,40 @@ fn read_chain(setting: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     Ok(chain)
 }
 
-/// Opens connections to one collector.
-#[derive(Clone, Debug)]
-struct Dialer(Arc<Collector>);
-
-impl Dialer {
-    async fn connect(self) -> anyhow::Result<Io> {
-        let Self(collector) = self;
-        let uses_tls = collector.url.scheme_str() == Some("https");
-        let host = collector.url.host().unwrap_or_default();
-        let port = collector.url.port_u16().unwrap_or(if uses_tls { 443 } else { 80 });
-        let stream = connect_tcp(&format!("{host}:{port}")).await?;
-        stream.set_nodelay(true)?;
-        if !uses_tls {
-            return Ok(TokioIo::new(Box::new(stream)));
-        }
-        // Each connection reads the files again, so that renewed certificates take effect.
-        let certificates = collector.certificates.clone();
-        let mut config =
-            tokio::task::spawn_blocking(move || certificates.client_config()).await??;
-        config.alpn_protocols = vec![if collector.is_http { "http/1.1" } else { "h2" }.into()];
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
-        Ok(TokioIo::new(Box::new(stream)))
+async fn connect(collector: Arc<Collector>) -> anyhow::Result<Io> {
+    let uses_tls = collector.url.scheme_str() == Some("https");
+    let host = collector.url.host().unwrap_or_default();
+    let port = collector.url.port_u16().unwrap_or(if uses_tls { 443 } else { 80 });
+    let stream = connect_tcp(&format!("{host}:{port}")).await?;
+    stream.set_nodelay(true)?;
+    if !uses_tls {
+        return Ok(TokioIo::new(Box::new(stream)));
     }
-}
-
-impl tower::Service<Uri> for Dialer {
-    type Response = Io;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Io>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, _: Uri) -> Self::Future {
-        let connecting = self.clone().connect();
-        Box::pin(async { connecting.await.map_err(|error| io::Error::other(format!("{error:#}"))) })
-    }
+    // Each connection reads the files again, so that renewed certificates take effect.
+    let certificates = collector.certificates.clone();
+    let mut config = tokio::task::spawn_blocking(move || certificates.client_config()).await??;
+    config.alpn_protocols = vec![if collector.is_http { "http/1.1" } else { "h2" }.into()];
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+    Ok(TokioIo::new(Box::new(stream)))
 }
 
 /// Returns a gRPC channel that connects when it is first used, and reconnects when necessary.
 pub(super) fn grpc_channel(collector: Arc<Collector>) -> Channel {
-    // The dialer ignores this address. Requests carry the origin instead.
+    // The connector ignores this address. Requests carry the origin instead.
     let endpoint = Endpoint::from_static("http://collector").origin(collector.url.clone());
     let endpoint = endpoint.connect_timeout(collector.timeout).timeout(collector.timeout);
-    endpoint.connect_with_connector_lazy(Dialer(collector))
+    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+        let connecting = connect(collector.clone());
+        async { connecting.await.map_err(|error| io::Error::other(format!("{error:#}"))) }
+    }))
 }
 
 /// An HTTP/1.1 client for one exporter, which sends one request at a time. Clones share the
 /// connection.
 #[derive(Clone, Debug)]
 pub(super) struct HttpClient {
-    dialer: Dialer,
+    collector: Arc<Collector>,
     /// Exporters run on threads of the SDK, which cannot do asynchronous I/O.
     runtime: Handle,
     idle: Arc<Mutex<Option<SendRequest<Full<Bytes>>>>>,
@@ -137,8 +115,8 @@ pub(super) struct HttpClient {
 
 impl HttpClient {
     pub(super) fn new(collector: Arc<Collector>) -> Self {
-        let dialer = Dialer(collector);
-        Self { dialer, runtime: Handle::current(), idle: Arc::default(), failure: Arc::default() }
+        let runtime = Handle::current();
+        Self { collector, runtime, idle: Arc::default(), failure: Arc::default() }
     }
 
     /// Returns why the last request failed, and its `Retry-After`, if OTLP allows a retry.
@@ -149,7 +127,7 @@ impl HttpClient {
     async fn send(self, request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
         let mut sender = self.sender().await?;
         let (mut head, body) = request.into_parts();
-        let Collector { url, headers, .. } = &*self.dialer.0;
+        let Collector { url, headers, .. } = &*self.collector;
         // HTTP/1.1 has only the path in the request line.
         head.uri = url.path_and_query().map_or("/", PathAndQuery::as_str).parse()?;
         head.headers.insert(HOST, url.authority().map_or("", Authority::as_str).parse()?);
@@ -170,7 +148,7 @@ impl HttpClient {
         {
             return Ok(sender);
         }
-        let (sender, connection) = http1::handshake(self.dialer.clone().connect().await?).await?;
+        let (sender, connection) = http1::handshake(connect(self.collector.clone()).await?).await?;
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -179,7 +157,7 @@ impl HttpClient {
 #[tonic::async_trait]
 impl opentelemetry_http::HttpClient for HttpClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let timeout = self.dialer.0.timeout;
+        let timeout = self.collector.timeout;
         let sending = self.clone().send(request);
         let result = self.runtime.spawn(async move {
             let result = tokio::time::timeout(timeout, sending).await;

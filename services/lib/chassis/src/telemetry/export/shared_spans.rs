@@ -1,5 +1,6 @@
 //! Hands spans to the observers of this process. The consoles of several machines can then all
-//! receive them, although each console listens only on its own loopback address.
+//! receive them, although each console listens only on its own loopback address. A console receives
+//! its own spans in this way too, so it needs no connection to itself.
 
 use axum::body::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
