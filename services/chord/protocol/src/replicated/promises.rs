@@ -129,13 +129,14 @@ impl Promises {
         old.majority() <= promised.len() || others.iter().all(|voter| forgotten.contains(*voter))
     }
 
-    /// The parts of the interval in which an acknowledged write may have been only on voters that
-    /// have not promised.
+    /// The parts of the interval that may lose acknowledged writes, because a majority of a group
+    /// has not promised. Even if those voters are too few to store a write by themselves, they may
+    /// have elected another group that did.
     pub(super) fn damaged_parts(&self) -> Vec<Interval> {
         let missing =
             |old: &Group| old.voters.iter().filter(|voter| !self.has_promised(voter)).count();
         let is_damaged = |Assignment { groups, .. }: &Assignment| {
-            groups.is_empty() || groups.iter().any(|old| old.quorum() <= missing(old))
+            groups.is_empty() || groups.iter().any(|old| old.majority() <= missing(old))
         };
         let parts = self.assignments.parts(self.interval).into_iter();
         parts.filter(|(_, assignment)| is_damaged(assignment)).map(|(part, _)| part).collect()
