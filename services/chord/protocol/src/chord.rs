@@ -15,8 +15,8 @@ use crate::ring::{Ring, RingHandle, RingRequest, RingTimer, Upcall};
 use crate::single_copy::SingleCopyStore;
 use crate::storage::Storage;
 use crate::{
-    Additions, Config, Hop, Id, Interval, Key, LookupView, Message, Notification, Peer,
-    REPLICAS_LIMIT, Record, Request, StoredNode, Timer, Totals, Value, View,
+    Additions, Config, Hop, Id, Interval, Key, LookupView, Message, Notification, Peer, Proposal,
+    REPLICAS_LIMIT, Record, Request, Stage, StoredNode, Timer, Totals, Value, View,
 };
 
 /// A node in the distributed hash table.
@@ -85,6 +85,12 @@ impl Chord {
     /// The interval that the node serves, if it is ready.
     pub fn ready(&self) -> Option<Interval> {
         self.storage.served_interval(&self.ring)
+    }
+
+    /// The node's current election: its proposal and interval, the successors in its new group,
+    /// and the step that it has reached.
+    pub fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
+        self.storage.election()
     }
 
     /// The value of a key in this node's store, as an owner or as a replica.

@@ -57,7 +57,7 @@ pub use self::message::{
     Step, Vote,
 };
 pub use self::record::{Change, Membership, Record, StoredNode};
-pub use self::replicated::StoredVotes;
+pub use self::replicated::{Stage, StoredVotes};
 pub use self::ring::{Caller, Ring, RingRequest, RingTimer, RingView, Upcall};
 pub use self::types::{
     Action, Attempt, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason,

@@ -52,6 +52,7 @@ use std::time::Duration;
 use protocol::{Outbox, RequestId};
 
 use self::anti_entropy::Repair;
+pub use self::election::Stage;
 use self::election::{ELECTIONS_LIMIT, PendingVote, Term};
 use self::journal::{AfterSync, Journal};
 use self::replication::{RecentWrites, Write};
@@ -201,6 +202,11 @@ impl Storage for ReplicatedStore {
             damaged: self.damaged.clone(),
             pending_writes: self.writes.len(),
         }
+    }
+
+    fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
+        let Term { proposal, interval, replicas, stage, .. } = self.term.as_ref()?;
+        Some((*proposal, *interval, replicas, *stage))
     }
 
     fn serve(

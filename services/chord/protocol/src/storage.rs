@@ -10,7 +10,8 @@ use protocol::{Outbox, RequestId};
 use crate::ring::{Caller, RingHandle};
 use crate::store::Store;
 use crate::{
-    Attempt, Chord, Id, Interval, Operation, Peer, PeerRequest, PeerResponse, Rejection, Voter,
+    Attempt, Chord, Id, Interval, Operation, Peer, PeerRequest, PeerResponse, Proposal, Rejection,
+    Stage, Voter,
 };
 
 /// Most methods handle the `Upcall` with the same name. Those with a default implementation matter
@@ -25,6 +26,10 @@ pub(crate) trait Storage: Debug + Send {
     fn has_all_keys(&self, ring: &RingHandle) -> bool;
 
     fn copies(&self, ring: &RingHandle) -> Copies;
+
+    fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
+        None
+    }
 
     /// Executes or rejects an operation, and replies now or later.
     fn serve(

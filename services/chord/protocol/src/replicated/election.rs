@@ -20,7 +20,7 @@
 //! Consistency of a Replicated Database", 1990), in which a quorum of the last group chooses the
 //! next group. Steps 1 and 5 come from Paxos, and the use of two groups resembles Raft's joint
 //! consensus. Leases are from Gray and Cheriton (1989). Scatter (Glendenning et al., 2011) builds a
-//! ring from such groups.
+//! ring from such groups. No paper proves this combination, so `model/specification` checks it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,8 +39,9 @@ const LEASE_SHARE: f64 = 0.9;
 const DAMAGED_LIMIT: usize = 16;
 
 /// A candidate's current step. Fetch and copy use anti-entropy, and the others send a [`Step`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[expect(missing_docs, reason = "the module's documentation describes each step")]
+pub enum Stage {
     Prepare,
     Discard,
     Fetch,

@@ -68,9 +68,10 @@ pub(super) struct Votes {
 impl Votes {
     pub(super) fn new(id_space: IdSpace, stored: StoredVotes) -> Self {
         // A candidate promises its own term first, so it never uses a term twice.
-        let terms = stored.promises.iter().map(|(_, promise)| promise.proposal.term);
+        let promised = stored.promises.iter().map(|(_, promise)| promise.proposal.term);
+        let assigned = stored.assignments.iter().map(|(_, assignment)| assignment.term);
         Self {
-            highest_term: terms.max().unwrap_or_default(),
+            highest_term: promised.chain(assigned).max().unwrap_or_default(),
             promises: RangeMap::from_starts(id_space, stored.promises),
             assignments: RangeMap::from_starts(id_space, stored.assignments),
             lease_ends: RangeMap::new(id_space),
@@ -219,12 +220,6 @@ impl ReplicatedStore {
         let term = assignment.term;
         self.votes.highest_term = self.votes.highest_term.max(term);
         self.votes.assignments.update(interval, |known| known.merge(assignment));
-        // This node may have missed that election. It must still reject all earlier terms.
-        self.votes.promises.update(interval, |promise| {
-            if promise.proposal.term < term {
-                promise.proposal = Proposal { term, candidate: NO_CANDIDATE };
-            }
-        });
         if assignment.includes(&self.voter) {
             return;
         }

@@ -24,7 +24,7 @@ const VAGUE_NAMES: [&str; 7] = ["common", "helper", "helpers", "misc", "shared",
 const PROTOCOL_DEPENDENCIES: [&str; 9] =
     ["bytes", "foca", "history", "protocol", "rand", "rangemap", "rmp-serde", "serde", "simulator"];
 /// What a model and the simulator may use in addition, beside the protocol of their system.
-const MODEL_DEPENDENCIES: [&str; 3] = ["anyhow", "litemap", "serde_json"];
+const MODEL_DEPENDENCIES: [&str; 5] = ["anyhow", "litemap", "serde_json", "smallvec", "stateright"];
 /// The top-level modules of the chassis, from the bottom up.
 const CHASSIS_LAYERS: [&str; 8] =
     ["base", "client", "telemetry", "driver", "context", "server", "peers", "process"];

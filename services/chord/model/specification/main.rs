@@ -1,0 +1,8 @@
+//! Checks the specification of Chord's voting, and that the real nodes follow it.
+
+mod checks;
+mod rules;
+mod set;
+mod state;
+mod traces;
+mod voting;

@@ -1,0 +1,500 @@
+//! Checks simulated runs of the real nodes against the specification, so that the two can't drift
+//! apart. etcd-io/raft does the same with its TLA+ specification.
+//!
+//! Each step of a node is replayed as steps of the specification. The node may send only requests
+//! that the specification has sent, must respond as the specification does, and must end up with
+//! the same items. Messages carry their counterparts along, through any delay or duplication.
+//!
+//! These runs leave out what the specification leaves out: nodes that leave, and slow disks. They
+//! are also too short for a tombstone to expire.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use chord_protocol::{
+    self as real, Action, Body, Change, Chord, Config, Content, Event, Id, IdSpace, Interval, Key,
+    Mode, Notification, Operation, Outcome, Peer, PeerRequest, PeerResponse, Proposal, Stage, Step,
+    Timer, Value,
+};
+use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rand::{Rng as _, SeedableRng as _};
+use simulator::{FaultProfile, Simulator};
+
+use crate::set::Set;
+use crate::state::{Assignment, Election, Group, Item, NODES, Request, Response, State};
+use crate::voting::Voting;
+
+/// The ring has an id for each of the specification's nodes, and each id has this one key.
+const BITS: u32 = NODES.ilog2();
+const KEY: Key = Key::from_static(b"key");
+const ROUND: Duration = Duration::from_millis(100);
+
+/// A message's counterpart in the specification.
+#[derive(Clone, Debug, Default)]
+struct Counterpart {
+    election: Election,
+    requests: Vec<Request>,
+    responses: Vec<Response>,
+}
+
+/// The state of the specification, and what is needed to translate into it.
+#[derive(Debug)]
+struct Replay {
+    voting: Voting,
+    state: State,
+    /// The real identity of each running node, and the specification's for each real one.
+    running: BTreeMap<usize, u64>,
+    identities: BTreeMap<u64, usize>,
+    /// The elections by term and candidate.
+    elections: BTreeMap<(u64, u64), Election>,
+    values: BTreeMap<(usize, Item), Value>,
+    /// The responses that each node still owes, in order.
+    owed: [VecDeque<Counterpart>; NODES],
+    /// The nodes that the operator has told to forget a voter.
+    forgetting: Set,
+    reported: Set,
+}
+
+impl Replay {
+    fn start(&mut self, node: usize, identity: u64) {
+        if let Some(before) = self.running.insert(node, identity) {
+            self.voting.crash(&mut self.state, node, before != identity);
+        }
+        self.identities.insert(identity, self.state.nodes[node].identity);
+        self.owed[node].clear();
+    }
+
+    fn on_request(&mut self, node: usize, mut message: Counterpart) {
+        let mut voter = self.state.nodes[node].clone();
+        let vote = |request| self.voting.vote(&mut voter, message.election, request);
+        message.responses = message.requests.iter().filter_map(vote).collect();
+        // A real node stores all the items of a message or none.
+        let is_write = matches!(message.requests[0], Request::Store(..));
+        if is_write && message.responses.len() < message.requests.len() {
+            message.responses.clear();
+        } else {
+            self.state.nodes[node] = voter;
+        }
+        self.owed[node].push_back(message);
+    }
+
+    /// A real comparison takes several requests, and each of them fetches only some of the items.
+    fn on_response(&mut self, from: usize, message: Counterpart, stored: &[(usize, Item)]) {
+        let node = message.election.node();
+        for response in message.responses {
+            if let Response::Item(id, Some(item)) = response
+                && self.state.nodes[node].slots[id].item < Some(item)
+                && !stored.contains(&(id, item))
+            {
+                continue;
+            }
+            self.voting.receive(&mut self.state, message.election, from, response);
+        }
+    }
+
+    fn on_assignment(&mut self, node: usize, part: Interval, assignment: &real::Assignment) {
+        let Assignment { term, is_committed, groups } = self.assignment(assignment);
+        for id in ids(part).iter().filter(|_| is_committed) {
+            let release = Request::Release(id, groups[0]);
+            let mut sent = self.state.network.iter();
+            let found = sent.find(|(from, request)| from.term == term && *request == release);
+            let (from, _) = *found.expect("the group has been committed");
+            self.voting.vote(&mut self.state.nodes[node], from, &release);
+        }
+    }
+
+    /// Advances a node's candidate until it has reached this stage.
+    fn reach(&mut self, election: Election, stage: Stage) {
+        let Self { voting, state, .. } = self;
+        let node = election.node();
+        let forgets = self.forgetting.contains(node);
+        loop {
+            let candidate = state.nodes[node].candidate.as_ref();
+            let candidate = candidate.filter(|candidate| candidate.election == election);
+            if stage <= candidate.expect("the election has not been superseded").stage {
+                return;
+            }
+            if voting.advance(state, node, forgets).is_none() {
+                voting.wait_for_leases(state, node);
+                let result = voting.advance(state, node, forgets);
+                assert!(result.is_some(), "{stage:?} is too early: {:?}", state.nodes[node]);
+            }
+        }
+    }
+
+    /// Takes the steps of a node's candidate, and executes the writes among the `stored` items.
+    fn follow_candidate(&mut self, node: usize, chord: &Chord, stored: &[(usize, Item)]) {
+        let Some((Proposal { term, candidate }, interval, replicas, stage)) = chord.election()
+        else {
+            return self.voting.crash(&mut self.state, node, false);
+        };
+        let election = Election {
+            term: term as u32,
+            candidate: self.identities[&candidate],
+            ids: ids(interval),
+            group: Set::of(replicas.iter().map(number).chain([node])),
+        };
+        if self.elections.insert((term, candidate), election).is_none() {
+            self.voting.campaign(&mut self.state, election).expect("the term is a new one");
+        }
+        self.reach(election, stage);
+        for &(id, item) in stored {
+            if self.state.nodes[node].slots[id].item < Some(item) {
+                self.voting.write(&mut self.state, node, id, item).expect("the node may write");
+            }
+        }
+    }
+
+    /// Returns a request's counterpart, after checking that the specification has sent it.
+    fn check_request(&self, to: usize, request: &PeerRequest) -> Option<Counterpart> {
+        let (Proposal { term, candidate }, _) = stage_of(request)?;
+        let election = self.elections[&(term, candidate)];
+        let is_match = |sent: &Request| match (request, sent) {
+            (PeerRequest::Vote { step, .. }, sent) => self.is_step(to, step, sent),
+            (PeerRequest::Replicate(_, items), Request::Store(id, sent)) => {
+                items.iter().any(|real| item(real) == (*id, *sent))
+            }
+            (PeerRequest::Compare { .. } | PeerRequest::Reconcile(..), Request::Fetch(_)) => true,
+            (_, _) => false,
+        };
+        let sent = self.state.network.range((election, Request::Prepare)..);
+        let sent = sent.take_while(|(from, _)| *from == election).map(|(_, request)| request);
+        let requests: Vec<_> = sent.filter(|sent| is_match(sent)).cloned().collect();
+        let count = if let PeerRequest::Replicate(_, items) = request { items.len() } else { 1 };
+        assert!(count <= requests.len(), "the specification has not sent {request:?}");
+        Some(Counterpart { election, requests, responses: Vec::new() })
+    }
+
+    fn is_step(&self, to: usize, step: &Step, request: &Request) -> bool {
+        match (step, request) {
+            (Step::Prepare, Request::Prepare) => true,
+            (Step::Discard(parts), Request::Discard(outdated)) => {
+                let is_named = |id| parts.iter().any(|part| ids(*part).contains(id));
+                (0..NODES).all(|id| outdated[id].contains(to) == is_named(id))
+            }
+            (Step::Accept(parts), Request::Accept(joint)) => self.agree(parts, joint),
+            (Step::Commit { group, .. }, Request::Commit(sent)) => self.group(group) == *sent,
+            (_, _) => false,
+        }
+    }
+
+    /// Returns a response's counterpart, after checking that the specification gives it too.
+    fn check_response(&mut self, node: usize, response: &PeerResponse) -> Option<Counterpart> {
+        let is_granted = match response {
+            PeerResponse::Voted(vote) => vote.is_granted,
+            PeerResponse::WrongProposal => false,
+            PeerResponse::Replicated
+            | PeerResponse::Compared(_)
+            | PeerResponse::Reconciled { .. } => true,
+            PeerResponse::Info(_)
+            | PeerResponse::NextHop(_)
+            | PeerResponse::Executed(_)
+            | PeerResponse::Assignments(_)
+            | PeerResponse::Keys(_)
+            | PeerResponse::HandedOver(_) => return None,
+        };
+        let owed = self.owed[node].pop_front().expect("the node has received a request");
+        assert!(!is_granted || !owed.responses.is_empty(), "{response:?} must be a rejection");
+        if let (PeerResponse::Voted(vote), [Response::Promise { assignments, .. }]) =
+            (response, &owed.responses[..])
+        {
+            let known = owed.election.ids.iter().filter(|id| assignments[*id].term != 0);
+            let named = vote.assignments.iter().flat_map(|(part, _)| ids(*part).iter());
+            assert_eq!(Set::of(known), Set::of(named), "{response:?}");
+            assert!(self.agree(&vote.assignments, assignments), "{response:?} {assignments:?}");
+        }
+        is_granted.then_some(owed)
+    }
+
+    fn check_node(&self, node: usize, chord: &Chord) {
+        let specified = &self.state.nodes[node];
+        for (id, slot) in specified.slots.iter().enumerate() {
+            let value = slot.item.and_then(|item| self.values.get(&(id, item)));
+            assert_eq!(chord.value(Id(id as u64), &KEY), value, "node {node}, id {id}");
+        }
+        let served = chord.ready().map(ids).unwrap_or_default();
+        assert!(served.is_subset(self.voting.served(specified)), "no lease: {specified:?}");
+        let writes = specified.candidate.as_ref().map_or(0, |owner| owner.writing.len());
+        assert!(writes <= chord.view().pending_writes, "no quorum: {specified:?}");
+        assert_eq!(self.reported, self.state.reported, "the ids that may have lost writes");
+    }
+
+    fn agree(&self, parts: &[(Interval, real::Assignment)], assignments: &[Assignment]) -> bool {
+        parts.iter().all(|(part, real)| {
+            ids(*part).iter().all(|id| assignments[id] == self.assignment(real))
+        })
+    }
+
+    fn assignment(&self, real: &real::Assignment) -> Assignment {
+        let groups = real.groups.iter().map(|group| self.group(group)).collect();
+        Assignment { term: real.term as u32, is_committed: real.is_committed, groups }
+    }
+
+    fn group(&self, real: &real::Group) -> Group {
+        let identity = |voter: &real::Voter| self.identities[&voter.identity];
+        Group {
+            owner: identity(&real.voters[0]),
+            voters: Set::of(real.voters.iter().map(identity)),
+        }
+    }
+}
+
+/// The election of a request, and the earliest stage in which it is sent.
+fn stage_of(request: &PeerRequest) -> Option<(Proposal, Stage)> {
+    if let PeerRequest::Vote { proposal, step, .. } = request {
+        let stage = match step {
+            Step::Prepare => Stage::Prepare,
+            Step::Discard(_) => Stage::Discard,
+            Step::Accept(_) => Stage::Accept,
+            Step::Commit { .. } => Stage::Commit,
+        };
+        return Some((*proposal, stage));
+    }
+    let (PeerRequest::Replicate(proposal, _)
+    | PeerRequest::Compare { proposal, .. }
+    | PeerRequest::Reconcile(proposal, _)) = request
+    else {
+        return None;
+    };
+    Some((*proposal, Stage::Fetch))
+}
+
+fn item(real: &real::Item) -> (usize, Item) {
+    let real::Timestamp { term, counter } = real.version.time;
+    let is_tombstone = matches!(real.content, Content::Tombstone(_));
+    (real.id.0 as usize, Item { term: term as u32, counter: counter as u32, is_tombstone })
+}
+
+fn ids(interval: Interval) -> Set {
+    Set::of((0..NODES).filter(|id| interval.contains(Id(*id as u64), IdSpace::new(BITS))))
+}
+
+fn number(peer: &Peer) -> usize {
+    peer.id.0 as usize
+}
+
+/// A real node whose steps are replayed.
+#[derive(Debug)]
+struct Traced {
+    chord: Chord,
+    replay: Arc<Mutex<Replay>>,
+}
+
+impl Traced {
+    /// Replays what a step has received and done, before its messages are checked.
+    fn replay(
+        &self,
+        received: Option<(real::Message, Option<Counterpart>)>,
+        effects: &[Effect<Chord>],
+    ) {
+        let mut replay = self.replay.lock().unwrap();
+        let node = number(self.chord.ring().me());
+        let mut stored = Vec::new();
+        for effect in effects {
+            if let Effect::Persist(record) | Effect::Write(record) = effect {
+                for change in record {
+                    let Change::Item(real) = change else { continue };
+                    stored.push(item(real));
+                    if let Content::Value(value) = &real.content {
+                        replay.values.insert(item(real), value.clone());
+                    }
+                }
+            } else if let Effect::Notify(Notification::Event(Event::KeysMayBeLost(part))) = effect {
+                replay.reported = replay.reported | ids(*part);
+            }
+        }
+        // A node ignores a response that comes after the timeout.
+        let is_awaited = |id| {
+            effects.iter().any(|it| matches!(it, Effect::Disarm(Timer::Rpc(call)) if *call == id))
+        };
+        match received.map(|(message, counterpart)| (message.from, message.body, counterpart)) {
+            Some((_, Body::Request { .. }, Some(request))) => replay.on_request(node, request),
+            Some((_, Body::Request { request: PeerRequest::Execute { operation, .. }, .. }, _)) => {
+                let may_read =
+                    replay.voting.read(&replay.state.nodes[node], operation.id.0 as usize);
+                assert!(may_read.is_some() || !effects.iter().any(is_found), "{operation:?}");
+            }
+            Some((from, Body::Response { request_id, response }, counterpart))
+                if is_awaited(request_id) =>
+            {
+                if let PeerResponse::Assignments(parts) = response {
+                    parts.iter().for_each(|(part, known)| replay.on_assignment(node, *part, known));
+                } else if let Some(response) = counterpart {
+                    replay.on_response(number(&from), response, &stored);
+                }
+            }
+            Some(_) | None => (),
+        }
+        replay.follow_candidate(node, &self.chord, &stored);
+        replay.check_node(node, &self.chord);
+    }
+}
+
+fn is_found(effect: &Effect<Chord>) -> bool {
+    let Effect::Send(_, message) = effect else { return false };
+    let Body::Response { response, .. } = &message.body else { return false };
+    matches!(response, PeerResponse::Executed(Outcome::Found(_)))
+}
+
+impl Protocol for Traced {
+    type Message = (real::Message, Option<Counterpart>);
+    type Timer = Timer;
+    type Request = real::Request;
+    type Notification = Notification;
+    type Record = real::Record;
+    type View = real::View;
+
+    fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
+        let me = self.chord.ring().me().clone();
+        let node = number(&me);
+        let mut received = None;
+        let input = match input {
+            Input::Start => {
+                self.replay.lock().unwrap().start(node, self.chord.view().identity);
+                Input::Start
+            }
+            Input::Message(from, message) => {
+                Input::Message(from, received.insert(message).0.clone())
+            }
+            Input::Unreachable(peer) => Input::Unreachable(peer),
+            Input::Transferring(peer) => Input::Transferring(peer),
+            Input::Synced(count) => Input::Synced(count),
+            Input::Timeout(timer) => Input::Timeout(timer),
+            Input::Request(request) => Input::Request(request),
+        };
+        let mut effects = Outbox::default();
+        self.chord.step(now, input, &mut effects);
+        let mut relayed = received.take_if(|(message, _)| message.to != me);
+        self.replay(received, effects.effects());
+        let mut replay = self.replay.lock().unwrap();
+        for effect in effects.drain() {
+            match effect {
+                Effect::Send(next, message) => {
+                    let counterpart = match &message.body {
+                        body if let Some((_, it)) = relayed.take_if(|(it, _)| it.body == *body) => {
+                            it
+                        }
+                        Body::Request { request, .. } => {
+                            replay.check_request(number(&message.to), request)
+                        }
+                        Body::Response { response, .. } => replay.check_response(node, response),
+                        Body::Route(_) | Body::Routed { .. } | Body::Count(_) => None,
+                    };
+                    out.send(next, (message, counterpart));
+                }
+                Effect::Arm(timer, after) => out.arm(timer, after),
+                Effect::Disarm(timer) => out.disarm(timer),
+                Effect::Notify(notification) => out.notify(notification),
+                Effect::Persist(record) => out.persist(record),
+                Effect::Write(record) => out.write(record),
+            }
+        }
+    }
+
+    fn view(&self) -> real::View {
+        self.chord.view()
+    }
+}
+
+/// Runs a ring under random faults, and returns the state that the specification has reached.
+fn run(seed: u64) -> State {
+    let mut random = StdRng::seed_from_u64(seed);
+    let count = random.random_range(3..=6);
+    let nodes = (0..NODES as u64).map(NodeId).choose_multiple(&mut random, count);
+    let copies = random.random_range(2..=3);
+    let replay = Arc::new(Mutex::new(Replay {
+        voting: Voting { copies, without: None },
+        state: State::new(NODES, NODES, nodes[0].0 as usize),
+        running: BTreeMap::new(),
+        identities: BTreeMap::new(),
+        elections: BTreeMap::new(),
+        values: BTreeMap::new(),
+        owed: Default::default(),
+        forgetting: Set::default(),
+        reported: Set::default(),
+    }));
+    let peer = |node: NodeId| Peer { id: node.into(), address: node.to_string().into() };
+    let mut contacts = Vec::new();
+    let mut ring = Simulator::new(seed, [nodes[0]], {
+        let all: Vec<_> = nodes.iter().copied().map(peer).collect();
+        let replay = replay.clone();
+        move |me, records, seed| {
+            let config = Config {
+                replicas: copies,
+                stabilize_interval: ROUND,
+                rpc_timeout: ROUND,
+                max_timeouts: 2,
+                create_after: contacts.is_empty().then_some(Duration::ZERO),
+                ..Config::new(peer(me), BITS)
+            };
+            // Only the first node has no contacts, so there is one ring.
+            let contacts = std::mem::replace(&mut contacts, all.clone());
+            let random = StdRng::seed_from_u64(seed);
+            let chord = Chord::restore(config, contacts, records.into(), random);
+            Traced { chord, replay: replay.clone() }
+        }
+    });
+    ring.set_fault_profile(unreliable_network());
+    let mut gone = Vec::new();
+    for number in 0..600 {
+        ring.run_until(ring.now() + ROUND / 3, |_, _| ());
+        let node = *nodes.choose(&mut random).unwrap();
+        match random.random_range(0..100) {
+            _ if gone.contains(&node) => {
+                let other = *nodes.choose(&mut random).unwrap();
+                replay.lock().unwrap().forgetting.insert(other.0 as usize);
+                ring.request(other, real::Request::Forget(vec![node.into(), other.into()]));
+            }
+            _ if !ring.is_up(node) => ring.start(node),
+            0..2 => ring.crash(node),
+            2 if 200 < number => {
+                ring.crash(node);
+                ring.wipe(node);
+                if random.random() {
+                    gone.push(node);
+                    let mut replay = replay.lock().unwrap();
+                    let Replay { voting, state, .. } = &mut *replay;
+                    voting.crash(state, node.0 as usize, true);
+                }
+            }
+            3..6 => ring.partition([node, *nodes.choose(&mut random).unwrap()]),
+            6..10 => ring.heal_all_links(),
+            _ => ring.request(node, request(number, &mut random)),
+        }
+    }
+    replay.lock().unwrap().state.clone()
+}
+
+fn unreliable_network() -> FaultProfile {
+    FaultProfile {
+        latency: Duration::from_millis(1)..=Duration::from_millis(10),
+        is_fifo: false,
+        spike_probability: 0.02,
+        max_latency: 10 * ROUND,
+        loss: 0.02,
+        duplication: 0.05,
+        ..FaultProfile::reliable()
+    }
+}
+
+fn request(number: u64, random: &mut StdRng) -> real::Request {
+    let actions = [Action::Find, Action::Overwrite(number.to_string().into()), Action::Remove];
+    let action = actions.choose(random).unwrap().clone();
+    let operation = Operation { id: Id(random.random_range(0..NODES as u64)), key: KEY, action };
+    real::Request::Execute(RequestId(number), operation, Mode::Iterative, 10 * ROUND)
+}
+
+#[test]
+fn real_nodes_take_only_steps_of_the_specification() {
+    let mut commits = 0;
+    let mut losses = 0;
+    for seed in 0..200 {
+        let State { network, reported, .. } = run(seed);
+        commits += network.iter().filter(|(_, sent)| matches!(sent, Request::Commit(_))).count();
+        losses += usize::from(!reported.is_empty());
+    }
+    assert!(1_000 < commits && 10 < losses, "{commits} commits, {losses} losses");
+}
