@@ -11,6 +11,7 @@
 //! | `random_tests` | joins, departures and crashes on faulty networks |
 //! | `bugs` | the injected bugs |
 //! | `sentences`, `labels` | steps and messages in words |
+//! | `replicas` | a node's values and votes, for the drawing |
 //! | `rules` | the rule behind each step, and the function that implements it |
 //! | `lessons/`, `scripts/` | scripts with their expected output |
 
@@ -21,12 +22,13 @@ mod ids;
 mod invariants;
 mod labels;
 mod random_tests;
+mod replicas;
 mod ring;
 mod rules;
 mod sentences;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -83,6 +85,9 @@ pub struct State {
     view: View,
     /// The lookup that this node is running for a client, with the same fields as a forwarded one.
     lookup: Option<Fields>,
+    /// The values that it holds, by key.
+    values: BTreeMap<String, String>,
+    votes: Vec<replicas::Vote>,
 }
 
 impl Model for ChordModel {
@@ -323,7 +328,8 @@ impl Model for ChordModel {
         // The counters change in most steps, and nothing draws them.
         let view =
             View { totals: Totals::default(), lookups: 0, last_lookup: None, ..chord.view() };
-        State { view, lookup: chord.newest_lookup().map(|(id, path)| labels::path(id, path)) }
+        let lookup = chord.newest_lookup().map(|(id, path)| labels::path(id, path));
+        State { view, lookup, values: replicas::values(chord), votes: replicas::votes(chord) }
     }
 
     fn explain(&self, step: &NarratedStep<'_, Self>) -> Sentence {

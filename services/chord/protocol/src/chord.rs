@@ -15,8 +15,9 @@ use crate::ring::{Ring, RingHandle, RingRequest, RingTimer, Upcall};
 use crate::single_copy::SingleCopyStore;
 use crate::storage::Storage;
 use crate::{
-    Additions, Config, Hop, Id, Interval, Key, LookupView, Message, Notification, Peer, Proposal,
-    REPLICAS_LIMIT, Record, Request, Stage, StoredNode, Timer, Totals, Value, View,
+    Additions, Config, Hop, Id, Interval, Item, Key, LookupView, Message, Notification, Peer,
+    Proposal, REPLICAS_LIMIT, Record, Request, Stage, StoredNode, StoredVotes, Timer, Totals,
+    Value, View,
 };
 
 /// A node in the distributed hash table.
@@ -96,6 +97,16 @@ impl Chord {
     /// The value of a key in this node's store, as an owner or as a replica.
     pub fn value(&self, id: Id, key: &Key) -> Option<&Value> {
         self.storage.items().value(id, key)
+    }
+
+    /// The first page of this node's items, in ring order.
+    pub fn first_items(&self) -> Vec<Item> {
+        self.storage.items().items_after(None)
+    }
+
+    /// What this node has promised and learned as a voter.
+    pub fn votes(&self) -> StoredVotes {
+        self.storage.votes()
     }
 
     /// The id and the known path of the newest unfinished lookup for a local caller.

@@ -172,6 +172,10 @@ impl Storage for ReplicatedStore {
         &self.store
     }
 
+    fn votes(&self) -> StoredVotes {
+        self.votes.stored()
+    }
+
     fn served_interval(&self, ring: &RingHandle) -> Option<Interval> {
         let interval = self.leased_term(ring).map(|term| term.interval);
         interval.filter(|leased| Some(*leased) == ring.own_interval())

@@ -11,13 +11,17 @@ use crate::ring::{Caller, RingHandle};
 use crate::store::Store;
 use crate::{
     Attempt, Chord, Id, Interval, Operation, Peer, PeerRequest, PeerResponse, Proposal, Rejection,
-    Stage, Voter,
+    Stage, StoredVotes, Voter,
 };
 
 /// Most methods handle the `Upcall` with the same name. Those with a default implementation matter
 /// only for replication.
 pub(crate) trait Storage: Debug + Send {
     fn items(&self) -> &Store;
+
+    fn votes(&self) -> StoredVotes {
+        StoredVotes::default()
+    }
 
     /// The ids that the store currently serves.
     fn served_interval(&self, ring: &RingHandle) -> Option<Interval>;

@@ -1,7 +1,9 @@
 // Draws Chord: each node at its id, the ids that it serves, one node's fingers, and the hops of the
-// last lookup. The ring is to scale, except that it stretches where nodes would overlap.
+// last lookup. The ring is to scale, except that it stretches where nodes would overlap. In a
+// simulated run about a key, that key's replicas take the place of the fingers.
 
 import { angle, arc, point, ring, spread, stretch } from "./geometry.js";
+import { drawGroups, drawValues, replicaTable, replicasAt } from "./replicas.js";
 import { drawFingers, drawHops, drawKey, fingerTable, listHops } from "./routing.js";
 import { element, patch, set, svg } from "/page/dom.js";
 import { label } from "/page/flow.js";
@@ -17,6 +19,12 @@ export function legend(scene) {
     ["key", { class: "diamond" }],
     ["ids served", { class: "line-arc" }],
   ];
+  const { replicas } = focusOf(scene);
+  if (replicas?.hasVotes) {
+    const group = (isLeased) => ({ class: "group", "data-leased": isLeased });
+    return [["group with a lease", group(true)], ["without one", group(false)], entries[0]];
+  }
+  if (replicas) return [entries[0], entries[2]];
   if (scene.area.isThin) return entries.slice(0, 2);
   const hasCopies = scene.nodes.some(({ state }) => state?.replica_keys > 0 && state.keys > 0);
   // With enough room, the entries stay, so that selecting a node does not resize the ring.
@@ -29,13 +37,18 @@ export function legend(scene) {
   ];
 }
 
-export function describe({ state, service }, { area }) {
+export function describe({ name, state, service }, scene) {
   if (!state.node) return {};
+  const { replicas } = focusOf(scene);
   const { keys, replica_keys: copies, phase } = state;
   // A simulated node is named after its id.
-  const detail = service && !area.isLow && `id ${short(state.node.id, 5)}`;
+  const detail = service && !scene.area.isLow && `id ${short(state.node.id, 5)}`;
   if (phase !== "member") return { role: phase, detail, color: "warn" };
   if (!state.ready) return { role: "waiting", detail, color: "warn" };
+  if (replicas) {
+    const serves = replicas.rows.some((row) => row.serves && row.node.name === name);
+    return { role: serves ? "serves" : "" };
+  }
   if (!copies) return { role: keys > 0 ? some(keys, "key") : "", detail };
   if (keys > 0) return { role: `${count(keys)}+${count(copies)} keys`, detail };
   return { role: copies === 1 ? "1 copy" : `${count(copies)} copies`, detail };
@@ -53,7 +66,10 @@ export function place(nodes, area) {
   area.radius = clamp((area.ring * 2) / nodes.length, rem * 0.25, largest);
   const angles = members.map((member) => member.angle);
   const gap = area.radius * 2.2 + (isCompact || members.length > 8 ? 0 : rem * 1.8);
-  const moved = spread(angles, gap / area.ring);
+  // A small replicated ring in the simulator needs room for its groups and values.
+  const hasGroups = members.some(({ view }) => view.votes && view.group_size > 1);
+  const roomy = hasGroups && members.length <= 5 ? 5 / members.length : 0;
+  const moved = spread(angles, Math.max(gap / area.ring, roomy));
   area.angleOf = (id) => stretch(angle(id, bits), angles, moved);
   const spot = (node) => {
     const index = members.findIndex((member) => member.node === node);
@@ -90,22 +106,25 @@ function focusOf(scene) {
   // For a live ring, `observe` has chosen the focus.
   if (scene.focus) return scene.focus;
   // A lesson introduces the fingers together with their table.
-  const hasFingers = scene.shows("state");
+  const showsState = scene.shows("state");
   const { run, index, nodes, selection } = scene;
-  const key = `${scene.runNumber} ${index} ${selection?.nodes} ${hasFingers}`;
+  const key = `${scene.runNumber} ${index} ${selection?.nodes} ${showsState}`;
   if (key === shown.key) return shown.focus;
   const acting = run.events.findLast((event, at) => at <= index && event.node && !event.is_routine);
   const name = selection?.nodes?.at(-1) ?? acting?.node ?? nodes[0]?.name;
   const lookup = lookupAt(scene);
-  const inputs = [name, hasFingers, `${lookup?.id} ${JSON.stringify(lookup?.path)}`, ...nodes];
+  const { bits, members } = ring(nodes);
+  const replicas = replicasAt(scene, members);
+  const hasFingers = showsState && !replicas;
+  const hops = `${lookup?.id} ${JSON.stringify(lookup?.path)}`;
+  const inputs = [name, hasFingers, replicas?.key, hops, ...nodes];
   if (isSameList(shown.inputs, inputs)) {
     shown.key = key;
     return shown.focus;
   }
-  const { bits, members } = ring(nodes);
   const member = members.find((each) => `n${each.at}` === name);
   const nameOf = (id) => `n${id}`;
-  shown = { key, inputs, focus: { bits, members, member, lookup, hasFingers, nameOf } };
+  shown = { key, inputs, focus: { bits, members, member, lookup, replicas, hasFingers, nameOf } };
   return shown.focus;
 }
 
@@ -119,9 +138,9 @@ export class Backdrop {
     if (focus === this.focus && area === this.area) return;
     this.focus = focus;
     this.area = area;
-    const { bits, members, member, lookup, hasFingers, nameOf } = focus;
+    const { bits, members, member, lookup, replicas, hasFingers, nameOf } = focus;
     const { ring: rim, angleOf, rem } = area;
-    const circle = { rim, angleOf };
+    const circle = { rim, angleOf, radius, rem };
     const serving = members.filter(
       (each) => each.view.ready && each.after !== null && each.node.status !== "down",
     );
@@ -136,15 +155,19 @@ export class Backdrop {
     set(this.element, { transform: `translate(${area.x} ${area.y})` });
     patch(
       this.element,
+      replicas && svg("g.groups", drawGroups(replicas, circle)),
       svg("circle.rim", { r: rim }),
       label({ x: rem * 1.8 - area.x, y: area.y - rem * 0.7 }, `2${power} ids`),
-      svg("g.arcs", serving.map(served)),
+      !replicas?.hasVotes && svg("g.arcs", serving.map(served)),
       named.map(({ node, at }) => drawName(node, angleOf(at), rim + radius + 4)),
       hasFingers &&
         member?.node.status === "up" &&
         svg("g.fingers", drawFingers(member, circle, nameOf)),
       lookup && drawHops(lookup.path, circle),
-      lookup && drawKey(lookup.id, point(rim - radius - rem * 0.6, angleOf(lookup.id))),
+      lookup &&
+        !replicas &&
+        drawKey(lookup.id, point(rim - radius - rem * 0.6, angleOf(lookup.id))),
+      replicas && svg("g.values", drawValues(replicas, circle)),
     );
   }
 }
@@ -172,14 +195,16 @@ function drawName(node, theta, distance) {
 
 export class Details {
   constructor() {
-    this.element = element("section.routing", { "aria-label": "Routing", tabindex: 0 });
+    this.element = element("section.routing", { tabindex: 0 });
   }
 
   update(scene) {
     const focus = focusOf(scene);
     if (focus === this.focus || !focus.member) return;
     this.focus = focus;
-    const { bits, member, lookup, nameOf } = focus;
+    const { bits, member, lookup, replicas, nameOf } = focus;
+    set(this.element, { "aria-label": replicas ? "Replicas" : "Routing" });
+    if (replicas) return patch(this.element, replicaTable(replicas));
     const { predecessor, successors, ready } = member.view;
     const path = lookup?.path ?? [];
     const names = (peers) =>

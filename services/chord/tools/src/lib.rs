@@ -51,6 +51,7 @@ static PANEL: Panel = Panel {
         ("chord.js", include_str!("../panel/chord.js")),
         ("stage.css", include_str!("../panel/stage.css")),
         ("routing.js", include_str!("../panel/routing.js")),
+        ("replicas.js", include_str!("../panel/replicas.js")),
         ("stage.js", include_str!("../panel/stage.js")),
         ("geometry.js", include_str!("../panel/geometry.js")),
     ],

@@ -44,6 +44,18 @@ impl StoredVotes {
         range.map(|(_, assignment)| assignment)
     }
 
+    /// The term that the node has promised for an id, or 0.
+    pub fn promised_term(&self, id: Id) -> u64 {
+        let range = self.promises.iter().rfind(|(first, _)| *first <= id);
+        range.map_or(0, |(_, promise)| promise.proposal.term)
+    }
+
+    /// The ids at which the promise or the assignment changes, in no particular order.
+    pub fn boundaries(&self) -> impl Iterator<Item = Id> {
+        let promises = self.promises.iter().map(|(first, _)| *first);
+        promises.chain(self.assignments.iter().map(|(first, _)| *first))
+    }
+
     /// The voters of the assignments that include the voter with this identity.
     pub(crate) fn fellow_voters(&self, identity: u64) -> Vec<Peer> {
         let assignments = self.assignments.iter().map(|(_, assignment)| assignment);
