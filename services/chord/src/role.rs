@@ -167,7 +167,7 @@ fn open_storage(
     }
     let with = if matches!(node_config.source, Source::Registry(_)) { "with" } else { "without" };
     let ring = format!("'{}' {with} a registry", node_config.ring);
-    let (storage, stored) = Storage::open(&node_config.directory(), &ring)?;
+    let (storage, stored) = Storage::open(&node_config.directory(), &ring, node_config.quota())?;
     Ok((Some(storage), stored))
 }
 
@@ -194,6 +194,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let mode = lookup.into();
     // Only its members can tell a seed that it used to have a ring.
     let awaits_calls = registry.is_none() && !is_textbook;
+    let defaults = Config::new(me.clone(), bits);
     let config = Config {
         additions: if is_textbook { Additions::NONE } else { Additions::ALL },
         replicas,
@@ -201,8 +202,9 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         rpc_timeout: node_config.settings.rpc_timeout,
         create_after,
         create_alone_after: create_after.filter(|_| awaits_calls).unwrap_or_default() / 4,
-        bytes_limit: node_config.settings.store_mib << 20,
-        ..Config::new(me.clone(), bits)
+        bytes_limit: node_config.quota(),
+        checkpoint_bytes: defaults.checkpoint_bytes.min(node_config.quota() / 2),
+        ..defaults
     };
     let successors = config.successors();
     let (inbox, receiver) = Inbox::new();

@@ -46,12 +46,12 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Opens or creates a directory, and reads its records. `ring` describes the settings that must
-    /// never change, because they determine the keys' ids.
+    /// never change, because they determine the keys' ids. `quota` is the store's limit in bytes.
     ///
     /// # Errors
     ///
     /// The directory is in use, damaged or from another kind of ring, or the disk fails.
-    pub(crate) fn open(path: &Path, ring: &str) -> anyhow::Result<(Self, StoredNode)> {
+    pub(crate) fn open(path: &Path, ring: &str, quota: u64) -> anyhow::Result<(Self, StoredNode)> {
         let directory = Arc::new(Directory::open(path, ADVICE)?);
         let origin = read_meta(&directory, ring)?;
         let mut stored = StoredNode::default();
@@ -73,7 +73,9 @@ impl Storage {
         if 1 < first_segment && !has_checkpoint {
             return Err(directory.damage_error(&segment::name(first_segment - 1), "it is missing"));
         }
-        let log = replay.into_log()?;
+        // Up to three segments hold obsolete records or zeros, so they must be small next to the
+        // quota.
+        let log = replay.into_log(segment::MAX_BYTES.min(quota / 4))?;
         Ok((Self { directory, log, first_segment, checkpoint_segment: first_segment }, stored))
     }
 
@@ -90,7 +92,8 @@ impl Storage {
         for records in records.chunks(FRAME_RECORDS) {
             let mut frame = vec![0; FRAME_HEADER];
             rmp_serde::encode::write(&mut frame, records)?;
-            if !self.log.has_room(frame.len()) {
+            // The last frame makes its segment grow, or large frames would leave it half empty.
+            if !self.log.has_room(FRAME_HEADER) {
                 self.log.start_next_segment()?;
             }
             self.log.append(frame)?;
@@ -175,7 +178,7 @@ mod tests {
     }
 
     fn identity_in(path: &Path, ring: &str) -> anyhow::Result<u64> {
-        let (_, stored) = Storage::open(path, ring)?;
+        let (_, stored) = Storage::open(path, ring, u64::MAX)?;
         Ok(stored.membership().unwrap().identity)
     }
 
@@ -189,7 +192,8 @@ mod tests {
             fs::write(directory.path().join(file.file_name()), fs::read(file.path()).unwrap())
                 .unwrap();
         }
-        let (_, stored) = Storage::open(directory.path(), "'ensemble' without a registry").unwrap();
+        let (_, stored) =
+            Storage::open(directory.path(), "'ensemble' without a registry", u64::MAX).unwrap();
         let Membership { me, bits, .. } = stored.membership().unwrap().clone();
         assert_eq!(&*me.address, "127.0.0.1:45001");
         let random = StdRng::seed_from_u64(0);
@@ -205,7 +209,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let segment = |sequence| path.join(segment::name(sequence));
-        let (mut storage, _) = Storage::open(path, "lab").unwrap();
+        let (mut storage, _) = Storage::open(path, "lab", u64::MAX).unwrap();
         (1..=5).for_each(|identity| storage.write(&[state(identity)]).unwrap());
         storage.write(&[vec![Change::BeginCheckpoint]]).unwrap();
         (6..=12).for_each(|identity| storage.write(&[state(identity)]).unwrap());

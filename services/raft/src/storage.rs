@@ -117,7 +117,7 @@ impl Storage {
             meta.has_lost_writes = true;
             meta.write(&directory).map_err(failed)?;
         }
-        let wal = replay.into_log()?;
+        let wal = replay.into_log(segment::MAX_BYTES)?;
         recovery::resolve(&directory, &mut meta, state.snapshot).map_err(failed)?;
         if purpose == Purpose::Restart && meta.has_lost_writes {
             let path = directory.path.display();

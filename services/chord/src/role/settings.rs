@@ -84,7 +84,7 @@ chassis::settings! {
         /// How long nodes look for an existing ring before they create a new one, in milliseconds.
         /// A node with neither a registry nor other nodes in CHORD_JOIN waits a quarter of this.
         create_after: Duration = "8000" in 1..=600_000,
-        /// The maximum total size of the stored keys and values, in MiB.
+        /// The size of the stored keys and values above which the node rejects writes, in MiB.
         store_mib: u64 = "256" in 1..=65_536,
         /// The default lookup mode: `recursive` is faster, while `iterative` measures each hop.
         lookup: Lookup = "recursive",
@@ -145,6 +145,11 @@ impl NodeConfig {
         let discover = discover.transpose()?.filter(|_| is_contact);
         let ring = id_scheme::name(&settings.ring).context("CHORD_RING")?;
         Ok(Self { address, source, discover, ring, settings })
+    }
+
+    /// `CHORD_STORE_MIB` in bytes.
+    pub(super) fn quota(&self) -> u64 {
+        self.settings.store_mib << 20
     }
 
     pub(super) fn directory(&self) -> PathBuf {

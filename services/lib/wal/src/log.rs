@@ -6,7 +6,7 @@ use std::thread;
 
 use crate::background::JoinOnDrop;
 use crate::frame::{FRAME_HEADER, Header};
-use crate::segment::{self, MAX_BYTES, MIN_BYTES, Segment};
+use crate::segment::{self, MIN_BYTES, Segment};
 use crate::watermark::{self, Watermark};
 use crate::{Directory, Origin};
 
@@ -18,6 +18,7 @@ pub struct Log {
     frame_number: u64,
     watermark: Watermark,
     current: Segment,
+    max_segment_bytes: u64,
     /// This thread keeps the directory locked while it runs.
     next_segment: JoinOnDrop<io::Result<Segment>>,
 }
@@ -49,9 +50,11 @@ impl Log {
         current: Segment,
         frame_number: u64,
         watermark: Watermark,
+        max_segment_bytes: u64,
     ) -> Self {
         let next_segment = JoinOnDrop(None);
-        let mut log = Self { directory, frame_number, watermark, current, next_segment };
+        let mut log =
+            Self { directory, frame_number, watermark, current, max_segment_bytes, next_segment };
         log.prepare_next_segment();
         log
     }
@@ -98,7 +101,7 @@ impl Log {
         let directory = self.directory.clone();
         let origin = self.current.header.origin;
         let sequence = self.sequence() + 1;
-        let size = (2 * self.current.size).clamp(MIN_BYTES, MAX_BYTES);
+        let size = (2 * self.current.size).min(self.max_segment_bytes).max(MIN_BYTES);
         move || Segment::create(&directory, origin, sequence, size, &[])
     }
 

@@ -92,11 +92,12 @@ impl Replay {
     }
 
     /// Truncates an incomplete frame, removes unneeded segments, and opens the log for writing.
+    /// New segments double in size up to `max_segment_bytes`.
     ///
     /// # Errors
     ///
     /// The log has lost frames that were durable, or the disk fails.
-    pub fn into_log(self) -> anyhow::Result<Log> {
+    pub fn into_log(self, max_segment_bytes: u64) -> anyhow::Result<Log> {
         let (header, valid) = self.current.as_ref().expect("the first segment has a frame");
         let Some(watermark) = self.watermark else {
             let reason = "it is missing, or has the wrong checksum";
@@ -123,7 +124,7 @@ impl Replay {
         // This also makes the removals durable.
         let watermark =
             Watermark::create(&self.directory, self.origin, self.frame_number).map_err(failed)?;
-        Ok(Log::new(self.directory, current, self.frame_number, watermark))
+        Ok(Log::new(self.directory, current, self.frame_number, watermark, max_segment_bytes))
     }
 
     fn read_segment(&mut self, sequence: u64, apply: Apply<'_>) -> anyhow::Result<()> {

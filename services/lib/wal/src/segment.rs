@@ -15,8 +15,8 @@ use crate::frame::{ALIGNMENT, Header, Origin, ZEROS};
 const KIND: [u8; 8] = *b"ENSRLOG\0";
 /// The size of the first segment, small for a fast start.
 pub(crate) const MIN_BYTES: u64 = 256 << 10;
-/// The largest size, which segments reach by doubling.
-pub(crate) const MAX_BYTES: u64 = 8 << 20;
+/// The size at which segments should stop doubling, unless the disk is small.
+pub const MAX_BYTES: u64 = 8 << 20;
 
 /// A segment that is open for writing.
 #[derive(Debug)]

@@ -41,6 +41,8 @@ pub(super) struct Journal {
     waiting: VecDeque<(u64, AfterSync)>,
     /// The size of the records since the last checkpoint began.
     pub(super) bytes: u64,
+    /// The size of the items that have changed since a checkpoint last began or wrote a page.
+    changed_bytes: u64,
     is_checkpointing: bool,
 }
 
@@ -57,7 +59,9 @@ impl ReplicatedStore {
     /// Stores an item if it is newer than the known one.
     pub(super) fn put(&mut self, item: Item, ring: &RingHandle) {
         if self.store.merge(item.clone(), ring.now(), self.config.tombstone_ttl) {
-            self.journal.next.push(Change::Item(item));
+            let change = Change::Item(item);
+            self.journal.changed_bytes += change.bytes();
+            self.journal.next.push(change);
         }
     }
 
@@ -82,6 +86,10 @@ impl ReplicatedStore {
 
     /// Writes the changes since the last call.
     pub(super) fn write_changes(&mut self, ring: &mut RingHandle, out: &mut Outbox<Chord>) {
+        // Clients can write many times the quota within one round.
+        if 0 < self.journal.changed_bytes {
+            self.checkpoint_when_due(ring);
+        }
         loop {
             let journal = &mut self.journal;
             let is_due = std::mem::take(&mut journal.is_state_due) | self.votes.take_changed();
@@ -135,24 +143,39 @@ impl ReplicatedStore {
         // others then replace it, which they would never do while it responds to their pings.
         journal.is_state_due |= journal.synced < journal.written_before_round;
         journal.written_before_round = journal.written;
+        self.checkpoint_when_due(ring);
+    }
 
+    fn checkpoint_when_due(&mut self, ring: &mut RingHandle) {
+        let journal = &mut self.journal;
         let limit = 2 * self.store.bytes() + self.config.checkpoint_bytes;
         if limit < journal.bytes && !journal.is_checkpointing {
             journal.is_checkpointing = true;
             journal.is_state_due = true;
             journal.bytes = 0;
+            journal.changed_bytes = 0;
             journal.next.push(Change::BeginCheckpoint);
             self.after_sync(AfterSync::Checkpoint(None), ring);
         }
     }
 
-    fn continue_checkpoint(&mut self, after: Option<(Id, Key)>, ring: &mut RingHandle) {
-        let items = self.store.items_after(after);
-        let Some(last) = items.last().map(|item| (item.id, item.key.clone())) else {
-            self.journal.is_checkpointing = false;
-            return self.journal.next.push(Change::EndCheckpoint);
-        };
-        self.journal.next.extend(items.into_iter().map(Change::Item));
-        self.after_sync(AfterSync::Checkpoint(Some(last)), ring);
+    /// Writes at least as much as the clients have since the last call. Otherwise large writes
+    /// could fill the disk while the checkpoint works through many small keys.
+    fn continue_checkpoint(&mut self, mut after: Option<(Id, Key)>, ring: &mut RingHandle) {
+        let changed_bytes = std::mem::take(&mut self.journal.changed_bytes);
+        let mut bytes = 0;
+        while bytes <= changed_bytes {
+            let items = self.store.items_after(after);
+            let Some(last) = items.last() else {
+                self.journal.is_checkpointing = false;
+                return self.journal.next.push(Change::EndCheckpoint);
+            };
+            after = Some((last.id, last.key.clone()));
+            for change in items.into_iter().map(Change::Item) {
+                bytes += change.bytes();
+                self.journal.next.push(change);
+            }
+        }
+        self.after_sync(AfterSync::Checkpoint(after), ring);
     }
 }

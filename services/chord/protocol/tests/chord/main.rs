@@ -1,5 +1,6 @@
 //! Tests single nodes, and small rings in fixed scenarios. Random faults are in `chord-model`.
 
+mod checkpoints;
 mod leaving;
 mod restarts;
 mod ring_alone;
