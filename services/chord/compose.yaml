@@ -28,7 +28,7 @@ x-node: &node
   restart: on-failure
   # A stopping node hands over its keys for up to 7 s, and may need 14 s more to leave.
   stop_grace_period: 25s
-  # The buffers, and four times CHORD_STORE_MIB.
+  # Five times CHORD_STORE_MIB, plus 768 MiB for buffers.
   mem_limit: ${MEMORY_LIMIT:-2g}
   # A check costs more than an idle node does, so checks are rare, and nodes don't wait for each
   # other's. The registry admits them in order instead.

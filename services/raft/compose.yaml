@@ -22,8 +22,8 @@ x-environment: &environment
 x-node: &node
   extends: { file: ../../docker/base.yaml, service: role }
   image: localhost/ensemble/raft-node:dev
-  # Four times RAFT_STORE_MIB: a full store, its log, and a snapshot in transfer.
-  mem_limit: ${MEMORY_LIMIT:-8g}
+  # Five times RAFT_STORE_MIB, plus 768 MiB for buffers.
+  mem_limit: ${MEMORY_LIMIT:-11g}
   # A node is ready while it knows a leader.
   healthcheck: { test: [CMD, /role, health, etcdserverpb.KV] }
 

@@ -56,9 +56,9 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
-            # Four times CHORD_STORE_MIB, which limits keys and copies.
+            # Five times CHORD_STORE_MIB, plus 768 MiB for buffers.
             limits:
-              memory: 1Gi
+              memory: 2Gi
           volumeMounts:
             - name: data
               mountPath: /data
@@ -69,5 +69,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            # During a checkpoint, the log reaches about three times CHORD_STORE_MIB.
+            # Eight times CHORD_STORE_MIB. During a checkpoint, the log reaches about four times.
             storage: 2Gi

@@ -43,7 +43,7 @@ spec:
               value: $(RAFT_ID).raft-nodes.$(POD_NAMESPACE).svc:50071
             - name: RAFT_DIRECTORY
               value: /data
-            # The quota. Keep the memory limit at four times this value, and the volume at eight.
+            # The quota, from which the memory limit and the volume's size follow.
             - name: RAFT_STORE_MIB
               value: "256"
             # The log in memory, a quarter of the quota.
@@ -60,9 +60,9 @@ spec:
             requests:
               cpu: 100m
               memory: 256Mi
-            # A full store with its indexes, RAFT_LOG_KIB, and a snapshot in transfer.
+            # Five times RAFT_STORE_MIB, plus 768 MiB for buffers.
             limits:
-              memory: 1Gi
+              memory: 2Gi
           volumeMounts:
             - name: data
               mountPath: /data
@@ -73,4 +73,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
+            # Eight times RAFT_STORE_MIB.
             storage: 2Gi

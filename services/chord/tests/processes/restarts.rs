@@ -1,6 +1,8 @@
 //! Tests what a node's data directory adds to a restart. The model covers the protocol's part.
 
 use std::fs;
+use std::path::Path;
+use std::process::Command;
 
 use rustix::process::Signal;
 use testing::wait::until_logged;
@@ -71,4 +73,60 @@ async fn registry_keeps_out_new_rings_and_the_directories_of_others() {
     ring.nodes.run(3);
     let (is_success, log) = ring.wait_for_exit(3).await;
     assert!(!is_success && log.contains("belongs to another ring"), "{log}");
+}
+
+/// Follows "Back up and restore" in the manual.
+#[tokio::test]
+async fn backup_of_a_stopped_ring_is_restored_at_other_addresses() {
+    let copy = |from: &Path, to: &Path| {
+        assert!(
+            Command::new("cp").arg("-Rp").arg(from.join(".")).arg(to).status().unwrap().success()
+        );
+    };
+    let mut ring = TestRing::stable(8, 5).await;
+    let keys = ring.fill().await;
+    ring.shell().succeed("put removed old").await;
+    ring.shell().succeed("delete removed").await;
+    // Each node hands its keys to those that still run, so the directories are of different ages.
+    for number in 1..=5 {
+        ring.nodes[number].signal(Signal::TERM);
+        ring.wait_for_exit(number).await;
+    }
+    ring.kill_registry();
+    let mut restored = TestRing::new(8);
+    copy(ring.nodes.directory(), restored.nodes.directory());
+    copy(ring.registry_directory(), restored.registry_directory());
+
+    ring.run_registry(&[]).await;
+    ring.nodes.run_all(1..=5);
+    ring.wait_until_stable().await;
+    ring.shell().succeed("put key-0 later").await;
+    ring.shell().succeed("put removed later").await;
+    drop(ring);
+
+    restored.run_registry(&[]).await;
+    restored.nodes.run_all(1..=5);
+    restored.wait_until_stable().await;
+    restored.assert_all_found(&keys).await;
+    assert_eq!(restored.client(1).find(b"removed", None).await.unwrap().outcome, None);
+    restored.shell().succeed("put key-0 new").await;
+}
+
+#[tokio::test]
+async fn directory_stays_within_eight_times_a_small_quota() {
+    let mut ring = TestRing::with_registry(8, &[]).await;
+    ring.nodes.configure(&[("CHORD_STORE_MIB", "2")]);
+    ring.grow(1).await;
+    let keys = ring.fill().await;
+    let client = ring.client(1);
+    for _ in 0..60 {
+        client.save(b"key", &vec![0; 500_000], true, None).await.unwrap();
+        // The node may remove a file at any time.
+        let files = fs::read_dir(ring.directory(1)).unwrap().flatten();
+        let bytes: u64 = files.flat_map(|file| file.metadata()).map(|file| file.len()).sum();
+        assert!(bytes <= 16 << 20, "{bytes}");
+    }
+    // The checkpoints must not have deleted too much.
+    ring.grow(1).await;
+    ring.assert_all_found(&keys).await;
 }

@@ -1,6 +1,6 @@
 //! Runs a ring's processes, with or without a registry, and stops them when the test ends.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -113,8 +113,11 @@ impl TestRing {
 
     pub(crate) fn wipe_registry(&mut self) {
         self.kill_registry();
-        let directory = self.registry.as_ref().expect("the ring has a registry").directory();
-        std::fs::remove_dir_all(directory).unwrap();
+        std::fs::remove_dir_all(self.registry_directory()).unwrap();
+    }
+
+    pub(crate) fn registry_directory(&self) -> &Path {
+        self.registry.as_ref().expect("the ring has a registry").directory()
     }
 
     pub(crate) fn registry_address(&self) -> &'static str {
