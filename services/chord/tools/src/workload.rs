@@ -37,7 +37,7 @@ const FINAL_CLIENTS: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 const READ_LIMIT: &str =
-    "No disk is rolled back, no quorum is forgotten, and clock rates differ by under 10%";
+    "No disk is rolled back, no majority is forgotten, and clock rates differ by under 10%";
 const STABLE_LIMIT: &str = "A ring is stable after 30 stabilization rounds (15 s) without a change";
 
 /// The fault test of the hash table.
@@ -55,14 +55,15 @@ const DEFAULT: Workload = Workload {
         ("chord/no-stale-values", READ_LIMIT),
         (
             "chord/later-write-wins",
-            "No disk is rolled back and no quorum is forgotten; timed-out writes may land later",
+            "No disk is rolled back and no majority is forgotten; timed-out writes may land \
+             later",
         ),
         (
             "chord/removed-keys",
-            "No disk is rolled back, no quorum is forgotten, clock rates differ by under 10%, and \
-             no message is delayed for 10 minutes",
+            "No disk is rolled back, no majority is forgotten, clock rates differ by under 10%, \
+             and no message is delayed for 10 minutes",
         ),
-        ("chord/first-save-wins", "No disk is rolled back, and no operator forgets a quorum"),
+        ("chord/first-save-wins", "No disk is rolled back, and no operator forgets a majority"),
         ("chord/written-values", "None"),
         (
             "chord/progress",

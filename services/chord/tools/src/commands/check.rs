@@ -151,7 +151,7 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
         let name = context.name(&state.node);
         for Interval { after, to } in view.damaged {
             let loss = format!("writes to ids ({after}, {to}] may have been lost");
-            session.progress(format!("{name} was told to forget a quorum, so {loss}")).await;
+            session.progress(format!("{name} was told to forget a majority, so {loss}")).await;
         }
     }
 }
