@@ -272,6 +272,13 @@ fn group_is_replaced_twice() {
 }
 
 #[test]
+fn group_of_the_default_size_is_replaced() {
+    Search::new(3, &[(2, &[0], &[0, 1, 2, 3, 4]), (3, &[0], &[1, 2, 3, 4, 5])])
+        .with(1, &[], &[])
+        .check("Default size", &[]);
+}
+
+#[test]
 fn interval_is_split_and_merged_again() {
     Search::new(2, &[(2, &[0, 1], &[0, 1, 2]), (3, &[0], &[3, 0, 1]), (4, &[0, 1], &[1, 2, 0])])
         .with(1, &[], &[])
