@@ -9,22 +9,25 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox};
 
-use crate::{ForwardedRumor, Gossip, Message, Receipt, Report, Version};
+use crate::{ForwardedRumor, Gossip, Message, Receipt, Report, Timer, Version};
 
 /// How long an author waits for the reports before it follows up. On long links, this may be too
 /// early, which costs only one more copy per member.
 pub(crate) const FOLLOW_UP_DELAY: Duration = Duration::from_millis(250);
 
 impl Gossip {
-    /// Sends a rumor to the members that haven't reported it, unless this node still spreads it.
+    /// Sends a rumor to the members that haven't reported it, once this node has lost interest.
     pub(crate) fn follow_up(&mut self, version: Version, out: &mut Outbox<Self>) {
         let Some(rumor) = self.site.store.get(version) else { return };
         let Some(spread) = self.reports.spread_mut(version) else { return };
         let round = spread.rounds().saturating_add(1);
         let missing = self.group.active().filter(|member| !spread.reached.contains_key(member));
         let missing: Vec<_> = missing.collect();
-        // The author reports to itself when it loses interest.
-        let Some(own) = spread.reached.get_mut(&version.author) else { return };
+        // The author reports to itself when it loses interest. Under load, rounds take longer, so
+        // that may not have happened yet.
+        let Some(own) = spread.reached.get_mut(&version.author) else {
+            return out.arm(Timer::FollowUp(version), FOLLOW_UP_DELAY);
+        };
         for member in missing {
             own.sent = own.sent.saturating_add(1);
             out.send(member, Message::FollowUp(ForwardedRumor { rumor: rumor.clone(), round }));

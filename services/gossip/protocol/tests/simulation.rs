@@ -2,6 +2,7 @@
 //! and the measurement of a spread. The random tests are in `../model`.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use gossip_protocol::{
@@ -210,6 +211,31 @@ fn write_of_a_burst_reaches_all_members_or_is_rejected() {
         });
         assert_eq!(rejections, [Rejection::Busy; 100 - 64]);
     }
+}
+
+/// On an overloaded node, rounds take so long that a rumor outlasts the first follow-up timer.
+#[test]
+fn author_with_long_rounds_still_follows_up() {
+    let members = [1, 2].map(|node| member(NodeId(node), 1));
+    let config = Config { round: SECOND / 12, k: NonZeroU32::MAX, ..Config::default() };
+    let mut group = Simulator::new(1, [1, 2].map(NodeId), move |node, _, seed| {
+        Gossip::new(config, member(node, 1), BTreeMap::new(), seed).with_members(&members)
+    });
+    group.run_until(SECOND / 10, |_, _| ());
+    group.partition([NodeId(2)]);
+    publish(&mut group, 1, None, "text");
+    // By then, the rumor has had its five rounds.
+    group.run_until(group.now() + SECOND * 45 / 100, |_, _| ());
+    group.heal_all_links();
+    let mut reached = 0;
+    group.run_until(SECOND * 2, |_, step| {
+        for notification in step.notifications {
+            if let Notification::Published(_, spread) = notification {
+                reached = spread.reached.len();
+            }
+        }
+    });
+    assert_eq!(reached, 2);
 }
 
 #[test]
