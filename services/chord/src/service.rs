@@ -31,7 +31,7 @@ use chord_protocol::{
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
 use protocol::links::RECOVERY_PERIOD;
 use protocol::{Input, NodeId};
-use tokio::sync::watch as signal;
+use tokio::sync::{Semaphore, watch as signal};
 use tonic::Status;
 use tracing::{info, warn};
 
@@ -78,6 +78,8 @@ struct Shared {
     storage: Mutex<Option<Storage>>,
     inbox: Inbox<Chord>,
     callers: PendingRequests<Chord, Result<OperationResult, OperationError>>,
+    /// Has a permit for each further find that may begin.
+    finds: Semaphore,
     peers: Peers<Chord>,
     events: Events,
     shutdown: Shutdown,
@@ -122,6 +124,7 @@ impl Service {
         Self(Arc::new(Shared {
             callers: PendingRequests::new(inbox.clone(), Request::Cancel),
             peers,
+            finds: Semaphore::new(node::FINDS_LIMIT),
             storage: Mutex::new(storage),
             metrics: Metrics::new(&chassis.telemetry.meter()),
             events: chassis.events.clone(),

@@ -11,7 +11,7 @@ use chassis::process::compat::{Prompt, Words, print};
 use chassis::status::{exhausted, invalid};
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, excerpt,
-    log_limited,
+    log_limited, rejectable,
 };
 use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, Spread, State,
@@ -20,12 +20,14 @@ use gossip_protocol::{
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
 use protocol::{NodeId, RequestId};
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{Semaphore, broadcast, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 /// The number of rumors that are buffered for a slow watcher. Older ones are dropped.
 const WATCH_LIMIT: usize = 1_024;
+/// The number of lists that a node builds at once. A burst of long ones would delay SWIM's acks.
+const LISTS_LIMIT: usize = 4;
 /// How long a client should wait after a node had no room for its write.
 const BUSY_DELAY: Duration = Duration::from_millis(50);
 /// How often an interactive node checks whether it has its first connection.
@@ -40,6 +42,7 @@ struct Shared {
     peers: Peers<Gossip>,
     pending: PendingRequests<Gossip, Outcome>,
     learned: broadcast::Sender<Rumor>,
+    lists: Semaphore,
     /// False while the node is catching up after its start.
     is_ready: watch::Sender<bool>,
     /// Whether the texts appear in the terminal, so that the log need not mention them.
@@ -116,6 +119,7 @@ impl Service {
         Self(Arc::new(Shared {
             pending: PendingRequests::new(inbox.clone(), Request::Cancel),
             learned: broadcast::Sender::new(WATCH_LIMIT),
+            lists: Semaphore::new(LISTS_LIMIT),
             is_ready: watch::Sender::new(is_ready),
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
@@ -327,9 +331,10 @@ impl GossipService for Service {
         &self,
         request: tonic::Request<pb::ListRequest>,
     ) -> Result<Response<pb::ListResponse>, Status> {
+        let _turn = self.0.lists.acquire().await;
         let found = self.read(&request.into_inner().prefix).await?;
         let entries = found.into_iter().map(to_message).collect();
-        Ok(Response::new(pb::ListResponse { entries }))
+        Ok(rejectable(Response::new(pb::ListResponse { entries })))
     }
 
     async fn watch(

@@ -177,7 +177,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-const READERS: u32 = 4;
+pub(crate) const READERS: u32 = 4;
 /// SQLite would write large sorts and statement journals to /tmp, which a container may lack.
 const NO_TEMPORARY_FILES: &str = "PRAGMA temp_store = MEMORY";
 

@@ -49,10 +49,10 @@ use crate::traces::{self, ScheduleTraces};
 const UNASSIGNED_MS: i64 = 3_000;
 /// The capacity of the request queue. Senders wait when it is full.
 const QUEUE_LIMIT: usize = 4_096;
-/// Limits the submissions that wait for the database, in bytes. Heartbeats wait behind them, so a
-/// burst would otherwise end the leases of healthy workers.
+/// Limits the submissions, cancellations and retries that wait for the database, in bytes.
+/// Heartbeats wait behind them, so a burst would otherwise end the leases of healthy workers.
 const SUBMITTED_BYTES_LIMIT: usize = 16 * SPEC_LIMIT;
-/// A submission counts as at least this many bytes, which limits their number to 1,024.
+/// Each of them counts as at least this many bytes, which limits their number to 1,024.
 const MIN_SUBMISSION_BYTES: usize = 16 << 10;
 /// The maximum number of requests in one transaction.
 const BATCH_LIMIT: usize = 512;
@@ -287,9 +287,7 @@ impl Master {
         if self.0.config.broadcasts {
             spec.broadcast_by_default();
         }
-        let bytes = spec.size().clamp(MIN_SUBMISSION_BYTES, SPEC_LIMIT) as u32;
-        // The job keeps the permit, because it stays in the queue even if its caller gives up.
-        let permit = self.0.room.clone().try_acquire_many_owned(bytes).map_err(|_| Error::Busy)?;
+        let permit = self.admit(spec.size().min(SPEC_LIMIT))?;
         let span = Span::current();
         let task = NewTask::new(spec)?.with_parent_span(&span);
         let id = if task.is_plain() {
@@ -301,6 +299,13 @@ impl Master {
         traces::set_task(&span, id);
         log_limited!(INFO, "accepted tasks", "accepted task {id}");
         Ok(id)
+    }
+
+    /// Reserves room for a request that waits for the database. Its job must keep the permit,
+    /// because the job stays in the queue even if its caller gives up.
+    pub(crate) fn admit(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
+        let bytes = bytes.clamp(MIN_SUBMISSION_BYTES, SUBMITTED_BYTES_LIMIT) as u32;
+        self.0.room.clone().try_acquire_many_owned(bytes).map_err(|_| Error::Busy)
     }
 
     /// Makes a change. It is on disk when this returns.

@@ -88,7 +88,7 @@ pub(crate) enum Error {
     NotFound(String),
     /// The request conflicts with the stored state.
     Conflict(String),
-    /// Too many submissions are waiting for the database. Nothing was changed.
+    /// Too many requests are waiting for the database. Nothing was changed.
     Busy,
     /// The database is unavailable. The change may or may not have been made.
     Database(String),
@@ -105,7 +105,7 @@ impl Display for Error {
         match self {
             Self::Invalid(field, reason) => write!(f, "{field}: {reason}"),
             Self::NotFound(what) | Self::Conflict(what) => f.write_str(what),
-            Self::Busy => f.write_str("the master is busy with other submissions; retry later"),
+            Self::Busy => f.write_str("the master is busy with other requests; retry later"),
             Self::Database(reason) => write!(f, "the database is unavailable: {reason}"),
         }
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::middleware::from_fn_with_state;
 use chassis::status::status_with_reason;
 use chassis::telemetry::Span;
-use chassis::{Flow, NetworkFaults, RpcResult, Services, Shutdown, Traffic};
+use chassis::{Flow, NetworkFaults, RpcResult, Services, Shutdown, Traffic, rejectable};
 use proto::compat::core::node_service_server::NodeServiceServer;
 use proto::ensemble::tasks::v1 as pb;
 use proto::ensemble::tasks::v1::task_service_server::{TaskService, TaskServiceServer};
@@ -139,13 +139,15 @@ impl Master {
             let reason = "specify ids, a state, labels, a worker, a schedule or a command";
             return Err(Error::Invalid("filter".into(), reason.into()));
         }
+        // All pages share one permit, because a request that has changed tasks can't be rejected.
+        let permit = Arc::new(self.admit(filter.size())?);
         let mut total = 0;
         let mut cursor = Some(0);
         while let Some(after) = cursor {
-            let page = self
-                .change((action, filter.clone(), after), |txn, (action, filter, after)| {
-                    Box::pin(txn.change_page(*action, filter, *after))
-                });
+            let input = (action, filter.clone(), after, permit.clone());
+            let page = self.change(input, |txn, (action, filter, after, _)| {
+                Box::pin(txn.change_page(*action, filter, *after))
+            });
             let (count, next) = page.await?;
             total += count;
             cursor = next;
@@ -243,7 +245,7 @@ impl TaskService for Service {
 
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
         let details = self.master.reader().details(request.get_ref().id).await?;
-        Ok(Response::new(wire::write_details(details)))
+        Ok(rejectable(Response::new(wire::write_details(details))))
     }
 
     async fn list(&self, request: Request<pb::ListRequest>) -> RpcResult<pb::ListResponse> {
@@ -251,7 +253,7 @@ impl TaskService for Service {
         let filter = wire::read_filter(filter)?;
         let tasks = self.master.reader().list(&filter, before, limit).await?;
         let tasks = tasks.into_iter().map(wire::write_task).collect();
-        Ok(Response::new(pb::ListResponse { tasks }))
+        Ok(rejectable(Response::new(pb::ListResponse { tasks })))
     }
 
     async fn follow(&self, request: Request<pb::FollowRequest>) -> RpcResult<Self::FollowStream> {
@@ -315,7 +317,7 @@ impl TaskService for Service {
     ) -> RpcResult<pb::ListSchedulesResponse> {
         let schedules = self.master.schedules(change(request).is_ok()).await?;
         let schedules = schedules.into_iter().map(wire::write_schedule).collect();
-        Ok(Response::new(pb::ListSchedulesResponse { schedules }))
+        Ok(rejectable(Response::new(pb::ListSchedulesResponse { schedules })))
     }
 
     async fn put_schedule(

@@ -448,6 +448,13 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// The approximate size in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let labels = self.labels.iter().flat_map(|(name, value)| [name, value]);
+        let texts = labels.chain([&self.worker, &self.schedule, &self.command]);
+        size_of_val(&*self.ids) + texts.map(String::len).sum::<usize>()
+    }
+
     /// Selects the task with this id.
     pub fn of_task(id: i64) -> Self {
         Self { ids: vec![id], ..Self::default() }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use chassis::status::{exhausted, invalid};
-use chassis::{Flow, LargeResponse, NetworkFaults, RpcResult, Services, log_limited};
+use chassis::{Flow, LargeResponse, NetworkFaults, RpcResult, Services, log_limited, rejectable};
 use proto::ensemble::text::v1 as pb;
 use proto::ensemble::text::v1::text_service_server::{TextService, TextServiceServer};
 use serde::{Deserialize, Serialize};
@@ -117,7 +117,7 @@ impl Service {
         };
         let processing = spawn_blocking(move || {
             let mut response = Response::new(operation(&text));
-            response.extensions_mut().insert(LargeResponse::new(memory));
+            response.extensions_mut().insert(LargeResponse(Arc::new(memory)));
             response
         });
         Ok(processing.await.expect("an operation does not panic"))
@@ -168,7 +168,7 @@ impl TextService for Service {
         request: Request<pb::ReverseRequest>,
     ) -> Result<Response<pb::ReverseResponse>, Status> {
         let response = self.reverse_text(request.into_inner().text).await?;
-        Ok(response.map(|text| pb::ReverseResponse { text }))
+        Ok(rejectable(response.map(|text| pb::ReverseResponse { text })))
     }
 
     async fn split(
@@ -177,7 +177,7 @@ impl TextService for Service {
     ) -> Result<Response<pb::SplitResponse>, Status> {
         let pb::SplitRequest { text, delimiter } = request.into_inner();
         let response = self.split_text(text, "delimiter", delimiter).await?;
-        Ok(response.map(|parts| pb::SplitResponse { parts }))
+        Ok(rejectable(response.map(|parts| pb::SplitResponse { parts })))
     }
 
     async fn is_prime(

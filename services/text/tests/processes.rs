@@ -15,8 +15,8 @@ use proto::compat::reverse_client::ReverseClient;
 use proto::compat::reverse_server::{Reverse, ReverseServer};
 use proto::compat::split_client::SplitClient;
 use proto::compat::split_server::{Split, SplitServer};
-use proto::ensemble::text::v1::ReverseRequest;
 use proto::ensemble::text::v1::text_service_client::TextServiceClient;
+use proto::ensemble::text::v1::{ReverseRequest, SplitRequest, SplitResponse};
 use serde_json::Value;
 use testing::collector::{Collector, ReceivedSpan, caller, children_named};
 use testing::commands::Shell;
@@ -27,8 +27,10 @@ use testing::wait::DEADLINE;
 use text::MAX_TEXT_BYTES;
 use text::client::Client;
 use tokio_stream::{Stream, StreamExt as _};
+use tonic::client::Grpc;
 use tonic::codec::CompressionEncoding;
 use tonic::{Code, Request, Response, Status, Streaming};
+use tonic_prost::ProstCodec;
 
 /// The output for the parts `a`, an empty one, and `b`.
 const PARTS: &str = "number: 3\nparts: \"a\"\nparts: \"\"\nparts: \"b\"\n";
@@ -51,6 +53,39 @@ async fn requests_fail_over_to_the_next_server_when_one_dies() {
     first.child.kill().expect("it runs");
     assert_eq!(client.split("a,b", ",").await.expect("a response"), ["a", "b"]);
     assert_eq!(client.are_prime(&[2, 10, 14_567]).await.expect("a response"), [true, false, false]);
+}
+
+#[tokio::test]
+async fn client_that_stops_reading_is_rejected_and_leaves_room_for_others() {
+    let address = free_address();
+    let _server = start(&address);
+    let other = client(std::slice::from_ref(&address));
+    let text = "x".repeat(64 << 10);
+    other.split(&text, ",").await.expect("a response");
+    let channel = Connector::new(None).connect(&address, DEADLINE).await.expect("a connection");
+    let mut stalled = Grpc::new(channel);
+    let mut unread = Vec::new();
+    let mut split = async |text: &str| {
+        let path = "/ensemble.text.v1.TextService/Split".parse().expect("a path");
+        let request = Request::new(SplitRequest { text: text.into(), delimiter: ",".into() });
+        stalled.ready().await.expect("a connection");
+        let codec = ProstCodec::<_, SplitResponse>::default();
+        stalled.server_streaming(request, path, codec).await
+    };
+    let rejection = loop {
+        // A connection may hold 64 MiB, and the client buffers 2 MiB.
+        assert!(unread.len() < 1_100, "the server accepts any number of unread responses");
+        match split(&text).await {
+            Ok(response) => unread.push(response),
+            Err(status) => break status,
+        }
+    };
+    assert_eq!(rejection.code(), Code::ResourceExhausted);
+    split("small").await.expect("a small response needs no room");
+    other.split(&text, ",").await.expect("another connection has room");
+    drop(unread);
+    let room = async { while split(&text).await.is_err() {} };
+    tokio::time::timeout(DEADLINE, room).await.expect("abandoned responses free their room");
 }
 
 #[test]

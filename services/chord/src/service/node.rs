@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chassis::status::invalid;
-use chassis::{log_limited, time_left};
+use chassis::{log_limited, rejectable, time_left};
 use chord_protocol::{
     Action, FingerRun, Id, Key, Mode, Operation, OperationError, OperationResult, Outcome, Peer,
     Request, View,
@@ -19,6 +19,11 @@ use super::{LEAVE_TIMEOUT, RpcResult, Service, stopping, wait_until_true};
 use crate::id_scheme::IdScheme;
 use crate::wire;
 
+/// The maximum number of finds in progress. Each may return 1 MiB, and all those values must fit
+/// into the queue of their owner's link, or the link would drop messages and look broken.
+pub(super) const FINDS_LIMIT: usize = 32;
+/// How long a further find waits for its turn before it is rejected.
+const FIND_WAIT: Duration = Duration::from_secs(1);
 const FORGET_LIMIT: usize = 64;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_LIMIT: Duration = Duration::from_secs(60);
@@ -168,6 +173,10 @@ impl NodeService for Service {
     async fn find(&self, request: tonic::Request<pb::FindRequest>) -> RpcResult<pb::FindResponse> {
         let (metadata, _, request) = request.into_parts();
         let (id, key) = self.item_key(&request.key)?;
+        let Ok(_turn) = tokio::time::timeout(FIND_WAIT, self.0.finds.acquire()).await else {
+            self.0.metrics.count_failed(OperationError::Busy);
+            return Err(error_status(OperationError::Busy));
+        };
         let (outcome, path) =
             self.execute((id, key), Action::Find, request.mode(), &metadata).await?;
         let value = match outcome {
@@ -180,7 +189,7 @@ impl NodeService for Service {
             | Outcome::Listed(_)
             | Outcome::Rejected(_) => return Err(unexpected()),
         };
-        Ok(Response::new(pb::FindResponse { value, path, id: id.0 }))
+        Ok(rejectable(Response::new(pb::FindResponse { value, path, id: id.0 })))
     }
 
     async fn list(&self, request: tonic::Request<pb::ListRequest>) -> RpcResult<pb::ListResponse> {
@@ -196,7 +205,7 @@ impl NodeService for Service {
         let Outcome::Listed(listing) = outcome else { return Err(unexpected()) };
         let keys = listing.keys.into_iter().map(wire::encode_item_key).collect();
         let next = listing.next.map(wire::encode_item_key);
-        Ok(Response::new(pb::ListResponse { keys, next, path }))
+        Ok(rejectable(Response::new(pb::ListResponse { keys, next, path })))
     }
 
     async fn locate(

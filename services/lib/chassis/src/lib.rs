@@ -43,7 +43,7 @@ pub use self::process::host::HOST;
 pub use self::process::role::{Role, Start};
 pub use self::process::run::{run, run_role};
 pub use self::server::deadline::time_left;
-pub use self::server::middleware::LargeResponse;
+pub use self::server::middleware::{LargeResponse, rejectable};
 pub use self::server::routes::GrpcService;
 pub use self::server::services::{OtherUser, Services};
 pub use self::telemetry::escape::{escape, excerpt};

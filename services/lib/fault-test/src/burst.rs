@@ -6,16 +6,22 @@
 
 use std::error::Error as _;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use chassis::client::channel::Channel;
+use chassis::client::channel::{Channel, Connector};
 use chassis::platform::Usage;
 use command::Failure;
 use history::{CheckResult, Violation};
+use prost::Message;
+use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::{Code, Request, Status};
+use tonic_prost::ProstCodec;
 
 use crate::{Client, Cluster};
 
@@ -91,7 +97,7 @@ where
 ///
 /// A node doesn't accept a connection.
 pub async fn call_at_once<F>(
-    client: &Client,
+    connector: &Connector,
     addresses: &[String],
     count: usize,
     call: impl Fn(Channel, usize) -> F,
@@ -105,13 +111,45 @@ where
     let connections = count.div_ceil(CALLS_PER_CONNECTION * addresses.len()) * addresses.len();
     let mut channels = Vec::new();
     for address in addresses.iter().cycle().take(connections.min(count)) {
-        channels.push(client.connector().connect(address, BURST_TIMEOUT).await?);
+        channels.push(connector.connect(address, BURST_TIMEOUT).await?);
     }
     let request = |number: usize| {
         let response = call(channels[number % channels.len()].clone(), number);
         async move { response.await.unwrap_or_else(Reply::from) }
     };
     Ok(at_once(count, request).await)
+}
+
+/// Like [`call_at_once`], for a unary method with large responses. The client reads none of them
+/// until each call has been accepted or rejected, so the server must hold them all.
+///
+/// # Errors
+///
+/// A node doesn't accept a connection.
+pub async fn read_at_once<Q: Message + 'static, R: Message + Default + 'static>(
+    connector: &Connector,
+    addresses: &[String],
+    count: usize,
+    path: &'static str,
+    request: impl Fn() -> Request<Q>,
+    is_correct: fn(R) -> bool,
+) -> Result<Vec<Reply>, Failure> {
+    let all_begun = Arc::new(Barrier::new(count));
+    let call = |channel, _| {
+        let request = request();
+        let all_begun = all_begun.clone();
+        async move {
+            let mut server = Grpc::new(channel);
+            let path = PathAndQuery::from_static(path);
+            let _ = server.ready().await;
+            // Unlike a unary call, this one returns as soon as the headers have arrived.
+            let response = server.server_streaming(request, path, ProstCodec::default()).await;
+            all_begun.wait().await;
+            let is_served = response?.into_inner().message().await?.is_some_and(is_correct);
+            Ok(if is_served { Reply::Served } else { Reply::Wrong("the response is wrong".into()) })
+        }
+    };
+    call_at_once(connector, addresses, count, call).await
 }
 
 /// Sends the bursts of a test, and keeps their results.

@@ -35,7 +35,9 @@ pub use history::{
     Outcome, Verdict, Violation, check_file, checkers, is_history, json_lines,
 };
 
-pub use self::burst::{BURST_TIMEOUT, Burst, Replies, Reply, Wave, at_once, call_at_once};
+pub use self::burst::{
+    BURST_TIMEOUT, Burst, Replies, Reply, Wave, at_once, call_at_once, read_at_once,
+};
 pub use self::client::{Client, PendingOperation};
 pub use self::endpoints::{AtEndpoints, Endpoints, Probe, run_at_endpoints};
 pub use self::faults::{NemesisConfig, Timing, parse_views};

@@ -10,7 +10,7 @@ mod maintenance;
 mod members;
 pub(super) mod watch;
 
-use chassis::Services;
+use chassis::{Services, rejectable};
 use pb::request_op::Request as WireRequest;
 use pb::response_op::Response as WireResponse;
 use proto::etcdserverpb as pb;
@@ -69,7 +69,7 @@ impl Service {
     }
 
     /// Executes a request about keys. `expected` selects the kind of response that belongs to it.
-    async fn operate<T>(
+    async fn operate<T: prost::Message>(
         &self,
         request: Request<WireRequest>,
         expected: fn(WireResponse) -> Option<T>,
@@ -77,6 +77,7 @@ impl Service {
         let options = CallOptions::of(request.metadata())?;
         let is_stale = convert::is_serializable(request.get_ref());
         let cost = request.extensions().get().map_or(1, |EncodingCost(cost)| *cost);
+        let is_grpc = request.extensions().get::<EncodingCost>().is_none();
         let operation = convert::decode(request.into_inner())?;
         let is_read = operation.is_read_only();
         let service = self.clone();
@@ -93,6 +94,8 @@ impl Service {
             let discarded = || convert::store_error(StoreError::ResponseDiscarded);
             let reserved = reserved.map_err(|error| if is_read { error } else { discarded() })?;
             response.extensions_mut().insert(reserved);
+        } else if is_read && is_grpc {
+            response = rejectable(response);
         }
         Ok(response)
     }

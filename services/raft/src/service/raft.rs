@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chassis::rejectable;
 use chassis::status::invalid;
 use proto::ensemble::raft::v1 as pb;
 use proto::ensemble::raft::v1::raft_service_server::RaftService;
@@ -70,6 +71,6 @@ impl RaftService for Service {
             self.execute(decode(Wire::RequestRange(get))?, false, OPTIONS, text).await?;
         let success = value.is_some();
         let value = value.unwrap_or_default();
-        Ok(Response::new(pb::GetValResponse { success, value }))
+        Ok(rejectable(Response::new(pb::GetValResponse { success, value })))
     }
 }

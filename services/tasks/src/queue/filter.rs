@@ -4,6 +4,7 @@ use chassis::status::field_error;
 use sqlx::any::{AnyArguments, AnyRow};
 use sqlx::query::Query;
 use sqlx::{Any, AnyConnection, Arguments as _, AssertSqlSafe, Encode, Row as _, Type};
+use tokio_stream::StreamExt as _;
 
 use super::{BULK_LIMIT, Result, Transaction};
 use crate::database::state::IS_QUEUED;
@@ -11,6 +12,8 @@ use crate::task::{Filter, State};
 
 /// The maximum number of ids in a filter.
 pub(crate) const IDS_LIMIT: usize = 1_000;
+/// The maximum size of the tasks in one page, in MiB.
+const PAGE_MIB_LIMIT: usize = 16;
 
 /// Conditions on tasks, with their values.
 #[derive(Default)]
@@ -104,7 +107,7 @@ impl Selection {
         sqlx::query_with(AssertSqlSafe(text), self.values)
     }
 
-    /// The newest selected tasks.
+    /// The newest selected tasks. `columns` must include `spec`.
     pub(super) async fn newest(
         self,
         connection: &mut AnyConnection,
@@ -113,7 +116,20 @@ impl Selection {
     ) -> Result<Vec<AnyRow>> {
         // An expression instead of the column prevents a table scan.
         let order = if self.is_selective { "ORDER BY +id DESC" } else { "ORDER BY id DESC" };
-        Ok(self.query(columns, order, limit).fetch_all(connection).await?)
+        let mut rows = self.query(columns, order, limit).fetch(connection);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        while let Some(row) = rows.try_next().await? {
+            bytes += row.get::<&str, _>("spec").len();
+            if PAGE_MIB_LIMIT << 20 < bytes {
+                let count = page.len();
+                let reason =
+                    format!("these tasks exceed {PAGE_MIB_LIMIT} MiB; ask for at most {count}");
+                return Err(field_error("limit", reason).into());
+            }
+            page.push(row);
+        }
+        Ok(page)
     }
 
     /// The first ids of selected tasks above `after`.

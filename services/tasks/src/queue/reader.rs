@@ -4,19 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use chassis::clock::timeout;
 use const_format::formatcp;
 use serde::{Deserialize, Serialize};
 use sqlx::any::AnyRow;
 use sqlx::{AnyPool, FromRow, Row as _};
 use tasks_protocol::StoredSession;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::filter::Selection;
 use super::pool::Pool;
 use super::{Error, IDS, KEPT_RUNS, Result, decode, flag, format_sql, list, parse_spec, sql};
-use crate::database::Database;
 use crate::database::state::{
     AWAITS_LIMIT, AWAITS_TURN, IS_BLOCKED, IS_QUEUED, IS_UNFINISHED, READY, RUNNING, WAITING,
 };
+use crate::database::{DEADLINE, Database, READERS};
 use crate::schedule::{Run, RunState, Schedule};
 use crate::task::{
     Attempt, Chunk, Details, Filter, Labels, State, Target, Task, WORKER_LABEL, Worker, check_name,
@@ -88,13 +90,22 @@ impl FromRow<'_, AnyRow> for ScheduleStatistics {
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {
     pool: Pool,
+    turns: Arc<Semaphore>,
     /// The sessions that have missed their last heartbeats. The database does not know that.
     silent: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Reader {
     pub(crate) fn new(database: &Database) -> Self {
-        Self { pool: Pool::new(database), silent: Arc::default() }
+        let turns = Arc::new(Semaphore::new(READERS as usize - 1));
+        Self { pool: Pool::new(database), turns, silent: Arc::default() }
+    }
+
+    /// Makes a client's large read wait here instead of in the pool. The writer reads the leases
+    /// through the same pool, and handles no heartbeats while it waits for a connection.
+    async fn wait_for_turn(&self) -> Result<SemaphorePermit<'_>> {
+        let turn = timeout(DEADLINE / 2, self.turns.acquire()).await.map_err(|_| Error::Busy)?;
+        Ok(turn.expect("the semaphore is never closed"))
     }
 
     pub(crate) fn set_silent(&self, sessions: BTreeSet<String>) {
@@ -110,6 +121,7 @@ impl Reader {
 
     /// A task with its earlier attempts and its subtasks.
     pub(crate) async fn details(&self, id: i64) -> Result<Details> {
+        let _turn = self.wait_for_turn().await?;
         let task = self.task(id).await?;
         let attempts = "SELECT number, worker, exit_code, reason, started_at, finished_at
                         FROM attempts WHERE task = $1 ORDER BY number";
@@ -171,6 +183,7 @@ impl Reader {
     pub(crate) async fn list(&self, filter: &Filter, before: i64, limit: u32) -> Result<Vec<Task>> {
         let limit = page_size(limit)?;
         let selection = Selection::of(filter)?.before(before);
+        let _turn = self.wait_for_turn().await?;
         let newest = |pool: AnyPool| async move {
             selection.newest(&mut *pool.acquire().await?, TASK, limit as usize).await
         };

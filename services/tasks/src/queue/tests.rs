@@ -369,6 +369,19 @@ async fn task_that_a_busy_worker_returned_is_not_prefetched_again() {
 }
 
 #[tokio::test]
+async fn oversized_page_is_rejected_with_a_limit_that_fits() {
+    let mut queue = Queue::new().await;
+    let large = format!(r#"{{"cmd":"true","input":"{}"}}"#, "a".repeat(SPEC_LIMIT - 1_000));
+    for _ in 0..17 {
+        queue.submit(&large).await.unwrap();
+    }
+    let all = Filter::default();
+    let error = queue.reader.list(&all, 0, 0).await.map(|page| page.len()).unwrap_err();
+    assert!(error.to_string().contains("ask for at most 16"), "{error}");
+    assert_eq!(queue.reader.list(&all, 0, 16).await.unwrap().len(), 16);
+}
+
+#[tokio::test]
 async fn filters_select_by_all_properties() {
     let mut queue = Queue::new().await;
     for json in [

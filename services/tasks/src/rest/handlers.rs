@@ -98,7 +98,6 @@ pub(super) async fn accepted(api: &Api, id: i64, has_key: bool) -> HandlerResult
             headers(("Location" = String, description = "The path of the task."))),
         (status = 409, description = "The key belongs to another specification, or a task in \
             `after` does not exist or did not succeed."),
-        (status = 429, description = "The master is busy with other submissions. Retry later."),
     )))]
 pub(super) async fn submit(
     State(api): State<Api>,

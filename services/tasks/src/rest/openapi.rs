@@ -10,10 +10,11 @@ use utoipa::OpenApi;
 use super::problem::{self, Problem};
 use super::{OPENAPI, constraints, handlers, schedules};
 
-const COMMON_ERRORS: [(&str, &str); 4] = [
+const COMMON_ERRORS: [(&str, &str); 5] = [
     ("400", "The request is invalid."),
     ("401", "The token is missing or wrong."),
     ("403", "The token lacks permission, or the request comes from another site."),
+    ("429", "The master is busy with other requests. Retry later."),
     ("503", "The database is unavailable. A change may have taken effect."),
 ];
 

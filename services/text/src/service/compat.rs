@@ -1,6 +1,6 @@
 //! Serves the original spec's three services (`docs/origin.md`) to legacy clients.
 
-use chassis::Services;
+use chassis::{Services, rejectable};
 use proto::compat;
 use proto::compat::isprime_server::{Isprime, IsprimeServer};
 use proto::compat::reverse_server::{Reverse, ReverseServer};
@@ -26,7 +26,7 @@ impl Reverse for Service {
         request: Request<compat::ReverseText>,
     ) -> Result<Response<compat::ReversedText>, Status> {
         let response = self.reverse_text(request.into_inner().text).await?;
-        Ok(response.map(|message| compat::ReversedText { message }))
+        Ok(rejectable(response.map(|message| compat::ReversedText { message })))
     }
 }
 
@@ -38,7 +38,9 @@ impl Split for Service {
     ) -> Result<Response<compat::SplitParts>, Status> {
         let compat::SplitText { text, delim } = request.into_inner();
         let response = self.split_text(text, "delim", delim).await?;
-        Ok(response.map(|parts| compat::SplitParts { number: parts.len() as i32, parts }))
+        let response =
+            response.map(|parts| compat::SplitParts { number: parts.len() as i32, parts });
+        Ok(rejectable(response))
     }
 }
 

@@ -24,7 +24,7 @@ const SMALL_BYTES: usize = 64 << 10;
 /// A gRPC message begins with a one-byte flag and a four-byte length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
-/// The memory for the incomplete requests of a process. Clones share it.
+/// The memory for incomplete requests, or for unsent responses. Clones share it.
 #[derive(Clone, Debug)]
 pub struct BufferPool {
     limit: usize,

@@ -26,10 +26,11 @@ use crate::base::shutdown::Shutdown;
 use crate::base::tls::Tls;
 use crate::client::channel::{PING_TIMEOUT, Stream};
 use crate::server::authority::LenientAuthority;
+use crate::server::body_limits::BufferPool;
 use crate::server::health;
 use crate::server::idle::ActiveCalls;
 use crate::server::listener::accept;
-use crate::server::middleware::Calls;
+use crate::server::middleware::{CONNECTION_UNSENT_LIMIT, Calls};
 use crate::server::overload::PortKind;
 use crate::server::pacing::Pacer;
 use crate::server::rights::{Rights, common_name, denial};
@@ -102,8 +103,7 @@ impl Port {
         if self.has_local_faults && !is_from_this_machine(&stream, peer) {
             Arc::make_mut(&mut self.routes).grpc.remove(fault_service_server::SERVICE_NAME);
         }
-        let optional = self.tls.as_ref().is_some_and(|tls| tls.optional);
-        if optional {
+        if self.tls.as_ref().is_some_and(|tls| tls.optional) {
             let is_clear_text = tokio::select! {
                 is_clear_text = begins_in_clear_text(&stream) => is_clear_text,
                 () = self.shutdown.requested() => return,
@@ -158,6 +158,7 @@ impl Port {
             let rights = self.rights.zip(client.name);
             let rate = RequestRate::default();
             let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));
+            let unsent = BufferPool::new(CONNECTION_UNSENT_LIMIT);
             move |mut request: Request<Incoming>| {
                 if client.is_other_user {
                     request.extensions_mut().insert(OtherUser);
@@ -179,7 +180,7 @@ impl Port {
                     Some(response) => {
                         Box::pin(ready(call.record_response(response.map(Body::new))))
                     }
-                    None => call.handle(&routes, &slots, request),
+                    None => call.handle(&routes, &slots, unsent.clone(), request),
                 };
                 async move {
                     let mut response = response.await;

@@ -82,10 +82,7 @@ impl Chassis {
     ) -> anyhow::Result<()> {
         let view = Arc::new(move || serde_json::to_value(view()).ok());
         self.telemetry.export_view(view.clone());
-        let request_view: ViewRequest = Arc::new(move || {
-            let view = view();
-            Box::pin(async move { view })
-        });
+        let request_view: ViewRequest = Arc::new(move || Box::pin(std::future::ready(view())));
         let mut services = self.with_observer(node, services, request_view);
         if self.faults.is_applied() {
             services = self.with_faults(services, None);
@@ -240,7 +237,6 @@ impl Chassis {
         // tonic-health starts with the status SERVING for the whole process.
         health::report_not_serving(&health, &names).await;
         let ready = services.ready.clone();
-        let calls = Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?);
         let mut services = with_reflection(services.with(health_server));
         let second = services.second_listener.take();
         let pages = services.pages.clone();
@@ -261,7 +257,7 @@ impl Chassis {
             rights: services.rights,
             marks_other_users: services.marks_other_users && platform::lists_connections(),
             has_local_faults: self.common.faults == FaultAccess::Local,
-            calls,
+            calls: Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?),
             limit: Arc::new(Semaphore::new(self.common.connections)),
             shutdown: self.shutdown.clone(),
         };

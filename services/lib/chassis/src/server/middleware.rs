@@ -1,5 +1,5 @@
 //! Middleware for all gRPC calls: metrics, traces, the caller's deadline and limits for request
-//! bodies.
+//! bodies and unsent responses.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -12,13 +12,13 @@ use futures_util::stream::poll_fn;
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Body as _, Incoming};
-use prost::Message as _;
+use prost::Message;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use crate::base::status::{Outcome, code_name, is_server_error};
+use crate::base::status::{Outcome, code_name, exhausted, is_server_error};
 use crate::server::body_limits::{BufferPool, LimitedBody};
 use crate::server::deadline::time_left_in_headers;
 use crate::server::gzip::{self, DecompressedBody};
@@ -31,33 +31,30 @@ use crate::telemetry::{RequestRate, Requests, ServedRequest, Span, Telemetry};
 /// Handlers that check the deadline themselves return a more specific error, so they get this much
 /// more time.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(100);
+/// The memory for a process's unsent [`rejectable`] responses, in bytes.
+const UNSENT_LIMIT: usize = 3 * CONNECTION_UNSENT_LIMIT;
+/// One connection's part of it, so that a client that stops reading leaves room for the others.
+pub(super) const CONNECTION_UNSENT_LIMIT: usize = 64 << 20;
+/// A response of up to this many bytes is never rejected.
+const SMALL_RESPONSE_BYTES: usize = 16 << 10;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// An extension that marks a unary response to be encoded on another thread, because encoding it
-/// here would delay all of the process's other work.
+/// here would delay the process's other work. It keeps a permit until it is sent or abandoned.
 #[derive(Clone, Debug)]
-pub struct LargeResponse {
-    _memory: Arc<OwnedSemaphorePermit>,
-}
+pub struct LargeResponse(pub Arc<OwnedSemaphorePermit>);
 
-impl LargeResponse {
-    /// Keeps a permit for the memory of the response until it is sent, or its client is gone.
-    pub fn new(memory: OwnedSemaphorePermit) -> Self {
-        Self { _memory: Arc::new(memory) }
-    }
+#[derive(Clone)]
+struct RejectableBytes(usize);
 
-    /// Ties the permit to encoded bytes, which HTTP/2 buffers after it has dropped their body.
-    fn attach(&self, bytes: Bytes) -> Bytes {
-        struct Reserved {
-            bytes: Bytes,
-            _response: LargeResponse,
-        }
-        impl AsRef<[u8]> for Reserved {
-            fn as_ref(&self) -> &[u8] {
-                &self.bytes
-            }
-        }
-        Bytes::from_owner(Reserved { bytes, _response: self.clone() })
+/// Lets the server replace this response with RESOURCE_EXHAUSTED if it is large, and too many
+/// others are still waiting for their clients. The request must not have changed anything.
+pub fn rejectable<T: Message>(mut response: tonic::Response<T>) -> tonic::Response<T> {
+    let bytes = response.get_ref().encoded_len();
+    if SMALL_RESPONSE_BYTES < bytes {
+        response.extensions_mut().insert(RejectableBytes(bytes.min(CONNECTION_UNSENT_LIMIT)));
     }
+    response
 }
 
 /// The state that all calls of a process share.
@@ -70,6 +67,7 @@ pub(crate) struct Calls {
     counts: Arc<[CallCounts]>,
     clients: Counter,
     buffers: BufferPool,
+    unsent: BufferPool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -149,7 +147,8 @@ impl Calls {
         call_counts::export(&telemetry.meter(), &counts);
         let requests = Requests::new(telemetry, "grpc");
         let other = "_OTHER".into();
-        Ok(Self { known, other, requests, counts, clients, buffers: BufferPool::default() })
+        let unsent = BufferPool::new(UNSENT_LIMIT);
+        Ok(Self { known, other, requests, counts, clients, buffers: BufferPool::default(), unsent })
     }
 
     /// Unknown methods share one label, because the number of labels must be bounded.
@@ -192,11 +191,12 @@ impl Calls {
 impl Call {
     /// The request is passed on before the future starts. That keeps the future small, which is
     /// copied several times on the way into its task.
-    /// `slots` limits the long-lived calls of the connection.
+    /// `slots` limits the connection's long-lived calls, and `unsent` its unsent responses.
     pub(crate) fn handle(
         mut self,
         routes: &Routes,
         slots: &Arc<Semaphore>,
+        unsent: BufferPool,
         mut request: Request<Incoming>,
     ) -> ResponseFuture {
         if self.kind.is_long_lived {
@@ -243,8 +243,17 @@ impl Call {
                         .unwrap_or_else(|_| expired().into_http())
                 }
             };
-            if let Some(large) = response.extensions_mut().remove() {
-                response = Box::pin(encode_on_another_thread(response, large)).await;
+            if let Some(RejectableBytes(bytes)) = response.extensions_mut().remove() {
+                let mut memory = [unsent.reservation(), self.calls.unsent.reservation()];
+                if !memory.iter_mut().all(|reservation| reservation.grow_to(bytes)) {
+                    let reason = "too many large responses are waiting to be read; retry shortly";
+                    return self.record_response(exhausted(reason, RETRY_DELAY).into_http());
+                }
+                response = response.map(|body| holding(body, Arc::new(memory)));
+            }
+            if let Some(LargeResponse(memory)) = response.extensions_mut().remove() {
+                let encoding = encode_on_another_thread(response.map(|body| holding(body, memory)));
+                response = Box::pin(encoding).await;
             }
             self.record_response(response)
         })
@@ -252,8 +261,7 @@ impl Call {
 
     /// Records the gRPC status: at once if it is in the headers, otherwise with the trailers.
     pub(crate) fn record_response(mut self, response: Response<Body>) -> Response<Body> {
-        let headers = response.headers();
-        let kind = headers.get("content-type").map(|kind| kind.as_bytes());
+        let kind = response.headers().get("content-type").map(|kind| kind.as_bytes());
         if !kind.is_some_and(|kind| kind.starts_with(b"application/grpc")) {
             // This is not a gRPC response.
             self.count_end(Code::Unknown);
@@ -320,13 +328,24 @@ fn traced(mut body: Body, span: Span) -> Body {
     })))
 }
 
-async fn encode_on_another_thread(
-    response: Response<Body>,
-    large: LargeResponse,
-) -> Response<Body> {
+/// Ties `memory` to the encoded bytes, which HTTP/2 buffers after it has dropped their body.
+fn holding(body: Body, memory: Arc<dyn Send + Sync>) -> Body {
+    struct Reserved {
+        bytes: Bytes,
+        _memory: Arc<dyn Send + Sync>,
+    }
+    impl AsRef<[u8]> for Reserved {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+    let attach = move |bytes| Bytes::from_owner(Reserved { bytes, _memory: memory.clone() });
+    Body::new(body.map_frame(move |frame| frame.map_data(&attach)))
+}
+
+async fn encode_on_another_thread(response: Response<Body>) -> Response<Body> {
     let (head, body) = response.into_parts();
     let runtime = tokio::runtime::Handle::current();
-    let body = body.map_frame(move |frame| frame.map_data(|bytes| large.attach(bytes)));
     match tokio::task::spawn_blocking(move || runtime.block_on(body.collect())).await {
         Ok(Ok(encoded)) => Response::from_parts(head, Body::new(encoded)),
         Ok(Err(_)) | Err(_) => Status::internal("the response cannot be encoded").into_http(),

@@ -110,20 +110,14 @@ impl Routes {
 /// Returns a router with `/metrics`. `refresh` updates the metrics before they are read.
 pub(super) fn metrics_router(telemetry: &Arc<Telemetry>, refresh: Option<ViewRequest>) -> Router {
     let telemetry = telemetry.clone();
-    let metrics = move || {
-        let telemetry = telemetry.clone();
-        let refresh = refresh.clone();
-        async move {
-            if let Some(refresh) = refresh {
-                refresh().await;
-            }
-            let content_type = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
-            match telemetry.prometheus_text() {
-                Ok(text) => (StatusCode::OK, content_type, text),
-                Err(error) => {
-                    (StatusCode::INTERNAL_SERVER_ERROR, content_type, format!("{error:#}\n"))
-                }
-            }
+    let metrics = move || async move {
+        if let Some(refresh) = refresh {
+            refresh().await;
+        }
+        let content_type = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
+        match telemetry.prometheus_text() {
+            Ok(text) => (StatusCode::OK, content_type, text),
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, content_type, format!("{error:#}\n")),
         }
     };
     empty_router().route("/metrics", axum::routing::get(metrics))

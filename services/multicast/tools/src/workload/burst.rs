@@ -32,5 +32,5 @@ async fn send(client: Client, count: usize, bytes: usize) -> Result<Vec<Reply>, 
         let post = SendRequest { author, sequence: 1, texts: vec![text.clone()], ..<_>::default() };
         async move { MulticastServiceClient::new(channel).send(post).await.map(|_| Reply::Served) }
     };
-    call_at_once(&client, &client.addresses("multicast-node")[..1], count, call).await
+    call_at_once(&client.connector(), &client.addresses("multicast-node")[..1], count, call).await
 }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use crate::service::error::status_with_reason;
 
-/// Responses smaller than this many bytes need no reservation.
+/// Responses smaller than this many bytes don't wait for the budget. The chassis limits them.
 pub(super) const LARGE_BYTES: usize = 2 << 20;
 const MIN_BUDGET_MIB: u64 = 64;
 /// How long a response waits for clients to read the earlier ones.
@@ -52,6 +52,6 @@ impl ResponseBudget {
         }
         let permit = timeout(WAIT_LIMIT, self.free_mib.clone().acquire_many_owned(mib as u32));
         let permit = permit.await.map_err(|_| error("but other responses hold it".to_owned()))?;
-        Ok(LargeResponse::new(permit.expect("the semaphore is never closed")))
+        Ok(LargeResponse(Arc::new(permit.expect("the semaphore is never closed"))))
     }
 }

@@ -26,5 +26,5 @@ async fn send(client: Client, count: usize) -> Result<Vec<Reply>, Failure> {
         let fencing_token = node.lock(request).await?.into_inner().fencing_token;
         node.unlock(UnlockRequest { fencing_token }).await.map(|_| Reply::Served)
     };
-    call_at_once(&client, &client.addresses(ROLE)[..1], count, call).await
+    call_at_once(&client.connector(), &client.addresses(ROLE)[..1], count, call).await
 }
