@@ -290,7 +290,7 @@ impl Traced {
         received: Option<(real::Message, Option<Counterpart>)>,
         effects: &[Effect<Chord>],
     ) {
-        let mut replay = self.replay.lock().unwrap();
+        let mut replay = self.replay.lock().expect("not poisoned");
         let node = number(self.chord.ring().me());
         let mut stored = Vec::new();
         for effect in effects {
@@ -353,7 +353,7 @@ impl Protocol for Traced {
         let mut received = None;
         let input = match input {
             Input::Start => {
-                self.replay.lock().unwrap().start(node, self.chord.view().identity);
+                self.replay.lock().expect("not poisoned").start(node, self.chord.view().identity);
                 Input::Start
             }
             Input::Message(from, message) => {
@@ -369,7 +369,7 @@ impl Protocol for Traced {
         self.chord.step(now, input, &mut effects);
         let mut relayed = received.take_if(|(message, _)| message.to != me);
         self.replay(received, effects.effects());
-        let mut replay = self.replay.lock().unwrap();
+        let mut replay = self.replay.lock().expect("not poisoned");
         for effect in effects.drain() {
             match effect {
                 Effect::Send(next, message) => {
@@ -441,11 +441,11 @@ fn run(seed: u64) -> State {
     let mut gone = Vec::new();
     for number in 0..600 {
         ring.run_until(ring.now() + ROUND / 3, |_, _| ());
-        let node = *nodes.choose(&mut random).unwrap();
+        let node = *nodes.choose(&mut random).expect("there are nodes");
         match random.random_range(0..100) {
             _ if gone.contains(&node) => {
-                let other = *nodes.choose(&mut random).unwrap();
-                replay.lock().unwrap().forgetting.insert(other.0 as usize);
+                let other = *nodes.choose(&mut random).expect("there are nodes");
+                replay.lock().expect("not poisoned").forgetting.insert(other.0 as usize);
                 ring.request(other, real::Request::Forget(vec![node.into(), other.into()]));
             }
             _ if !ring.is_up(node) => ring.start(node),
@@ -455,17 +455,17 @@ fn run(seed: u64) -> State {
                 ring.wipe(node);
                 if random.random() {
                     gone.push(node);
-                    let mut replay = replay.lock().unwrap();
+                    let mut replay = replay.lock().expect("not poisoned");
                     let Replay { voting, state, .. } = &mut *replay;
                     voting.crash(state, node.0 as usize, true);
                 }
             }
-            3..6 => ring.partition([node, *nodes.choose(&mut random).unwrap()]),
+            3..6 => ring.partition([node, *nodes.choose(&mut random).expect("there are nodes")]),
             6..10 => ring.heal_all_links(),
             _ => ring.request(node, request(number, &mut random)),
         }
     }
-    replay.lock().unwrap().state.clone()
+    replay.lock().expect("not poisoned").state.clone()
 }
 
 fn unreliable_network() -> FaultProfile {
@@ -482,7 +482,7 @@ fn unreliable_network() -> FaultProfile {
 
 fn request(number: u64, random: &mut StdRng) -> real::Request {
     let actions = [Action::Find, Action::Overwrite(number.to_string().into()), Action::Remove];
-    let action = actions.choose(random).unwrap().clone();
+    let action = actions.choose(random).expect("there are actions").clone();
     let operation = Operation { id: Id(random.random_range(0..NODES as u64)), key: KEY, action };
     real::Request::Execute(RequestId(number), operation, Mode::Iterative, 10 * ROUND)
 }
