@@ -12,7 +12,7 @@ use anyhow::{Context as _, ensure};
 use chassis::telemetry::view_metrics;
 use chassis::{Chassis, Inbox, Role, Settings as _, Shutdown, drive};
 use chord_protocol::{Additions, Chord, Config, IdSpace, Membership, Neighbors, Peer, StoredNode};
-use protocol::NodeId;
+use protocol::{NodeId, Protocol as _};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
@@ -220,19 +220,15 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     let assigned = (is_textbook && registry.is_some()).then(|| neighbors_among(&seeds, &me));
     let node =
         LocalNode { me, ring, successors, mode, registry, is_textbook, assigned, stored_ring };
-    let service = Service::new(&chassis, inbox.clone(), node, &seeds, storage);
+    let identity = protocol.view().identity;
+    let service = Service::new(&chassis, inbox.clone(), node, &seeds, storage, identity);
     if awaits_calls {
         tokio::spawn(service.clone().call_seeds(seeds));
     }
-    let services = service.services();
+    let mut services = service.services();
     tokio::spawn(service.clone().leave_on_shutdown(stop));
     let driver = drive(id, protocol, service.clone(), receiver, chassis.faults.clone());
-    let driver = async {
-        tokio::select! {
-            result = driver => result,
-            result = service.keep_registered() => result,
-        }
-    };
+    let driver = service.links().unless_twin(&mut services, service.while_registered(driver));
     let peers = |name: &str| name.parse().map(NodeId).ok();
     let observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &metrics::COUNTERS);
     chassis.serve_protocol(&id.0.to_string(), services, inbox, peers, observer, driver).await

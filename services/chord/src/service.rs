@@ -18,7 +18,7 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use chassis::peers::{Identity, Peers};
+use chassis::peers::{Identity, Peers, Uniqueness};
 use chassis::telemetry::Span;
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, RpcResult, Services,
@@ -107,19 +107,22 @@ impl Service {
         node: LocalNode,
         contacts: &[Peer],
         storage: Option<Storage>,
+        identity: u64,
     ) -> Self {
         let system = "chord";
         let cluster = node.ring.to_string();
         let me = transport_peer(&node.me);
         // With a registry, the registry decides who belongs to the ring.
         let seeds = node.registry.is_none().then(|| contacts.iter().map(transport_peer).collect());
-        let identity = Identity { system, version: VERSION, cluster, me, seeds };
+        let directory = storage.as_ref().map(|storage| storage.path().to_owned());
+        let uniqueness = directory.is_some().then_some(Uniqueness { identity, directory });
+        let identity = Identity { system, version: VERSION, cluster, me, seeds, uniqueness };
         let hooks = handshake::LinkHooks {
             node: node.clone(),
             inbox: inbox.clone(),
             seeds: contacts.to_vec(),
         };
-        let peers = Peers::with_hooks(chassis, identity, inbox.clone(), hooks);
+        let peers = Peers::new(chassis, identity, inbox.clone(), hooks);
         node.stored_ring.borrow().inspect(|ring| peers.add_fingerprint(*ring));
         Self(Arc::new(Shared {
             callers: PendingRequests::new(inbox.clone(), Request::Cancel),
@@ -145,6 +148,10 @@ impl Service {
         let service = self.clone();
         let services = services.explained_by(move || service.clone().waiting());
         services.with_ready(node, self.0.ready.subscribe()).with(self.0.peers.service())
+    }
+
+    pub(crate) fn links(&self) -> &Peers<Chord> {
+        &self.0.peers
     }
 
     /// What this node waits for, and how to end the wait.
@@ -240,8 +247,9 @@ impl Service {
             info!("leaving the ring");
         }
         self.0.ready.send_replace(false);
-        self.0.inbox.put(Input::Request(request)).await;
-        wait_until_true(&self.0.left).await;
+        if self.0.inbox.put(Input::Request(request)).await {
+            wait_until_true(&self.0.left).await;
+        }
     }
 
     /// Leaves the ring. Warns if the other nodes do not take over its keys in time.
@@ -254,9 +262,20 @@ impl Service {
         }
     }
 
+    /// Runs `driver` beside [`Self::keep_registered`].
+    pub(crate) async fn while_registered(
+        &self,
+        driver: impl Future<Output = anyhow::Result<Infallible>>,
+    ) -> anyhow::Result<Infallible> {
+        tokio::select! {
+            result = driver => result,
+            result = self.keep_registered() => result,
+        }
+    }
+
     /// Renews the registry lease until this node leaves. Fails if this node is new and was assigned
     /// an existing member's id.
-    pub(crate) async fn keep_registered(&self) -> anyhow::Result<Infallible> {
+    async fn keep_registered(&self) -> anyhow::Result<Infallible> {
         let Some(registry) = &self.0.node.registry else { return std::future::pending().await };
         let renewing = registry.renew(&self.0.node, &self.0.inbox);
         let rejection = tokio::select! {

@@ -79,6 +79,10 @@ impl Storage {
         Ok((Self { directory, log, first_segment, checkpoint_segment: first_segment }, stored))
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.directory.path
+    }
+
     /// Makes records durable, usually with a single sync. It blocks until then.
     pub(crate) fn write(&mut self, records: &[Record]) -> anyhow::Result<()> {
         let mut needed_segment = self.first_segment;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::peers::{Hooks, Identity, Peer, Peers, id_from_name, parse_nodes};
+use chassis::peers::{Hooks, Identity, Peer, Peers, Uniqueness, id_from_name, parse_nodes};
 use chassis::process::compat::{Prompt, Words, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use gossip_protocol::{Config, Gossip, MemberId, State, Variant, Variation, View};
@@ -189,11 +189,18 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
     let named_nodes = machines
         .clone()
         .unwrap_or_else(|| seeds.iter().map(|(id, address)| peer(*id, address)).collect());
-    let identity =
-        Identity { system: "gossip", version: VERSION, cluster, me, seeds: Some(named_nodes) };
+    let uniqueness = Some(Uniqueness { identity: node.0, directory: None });
+    let identity = Identity {
+        system: "gossip",
+        version: VERSION,
+        cluster,
+        me,
+        seeds: Some(named_nodes),
+        uniqueness,
+    };
     let me = MemberId { node, address, started_ms: start.as_millis() as u64, rejoins: 0 };
     let (inbox, receiver) = Inbox::new();
-    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), LinkHooks);
+    let peers = Peers::new(&chassis, identity, inbox.clone(), LinkHooks);
     let protocol = Gossip::new(config, me.clone(), seeds, chassis::seed());
     let is_ready = !protocol.is_catching_up();
     let service =
@@ -211,9 +218,9 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
             tokio::spawn(service.clone().send_lines(prompt, others));
         }
     }
-    let services = service.add_to(Services::default().with(peers.service()));
+    let mut services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(node, protocol, service, receiver, chassis.faults.clone());
-    let driver = peers.unless_rejected(driver);
+    let driver = peers.unless_twin(&mut services, driver);
     let gauges = [
         ("ensemble.gossip.members", "Members that are not known to be down, including this node."),
         ("ensemble.gossip.rumors", "Rumors without a key that the node keeps."),

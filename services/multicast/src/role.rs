@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
 use chassis::client::channel::check_address;
-use chassis::peers::{Identity, Peer, Peers, check_members, id_from_name};
+use chassis::peers::{Identity, Peer, Peers, Uniqueness, check_members, id_from_name};
 use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Layers, MAX_MEMBERS, Multicast, Textbook};
@@ -196,21 +196,22 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         cluster: settings.group,
         me: me.clone(),
         seeds: Some(nodes.clone()),
+        uniqueness: Some(Uniqueness { identity: me.id.0, directory: None }),
     };
     let initial_members =
         nodes.iter().map(|node| node.id.0.to_string()).collect::<Vec<_>>().join(", ");
     let may_stop = tokio::sync::watch::Sender::new(false);
     let hooks = LinkHooks { initial_members, may_stop: may_stop.subscribe() };
-    let peers = Peers::with_hooks(&chassis, identity, inbox.clone(), hooks);
+    let peers = Peers::new(&chassis, identity, inbox.clone(), hooks);
     for node in &nodes {
         peers.add(node.clone());
     }
     let service =
         Service::new(&chassis, inbox.clone(), peers.clone(), &nodes, may_stop, prints_messages);
     let leaving = tokio::spawn(service.clone().leave_at_shutdown(LEAVE_TIMEOUT));
-    let services = service.add_to(Services::default().with(peers.service()));
+    let mut services = service.add_to(Services::default().with(peers.service()));
     let driver = drive(me.id, protocol, service, receiver, chassis.faults.clone());
-    let mut driver = Box::pin(peers.unless_rejected(driver));
+    let mut driver = Box::pin(peers.unless_twin(&mut services, driver));
     let find_node = move |name: &str| peers.find_node(name);
     chassis.serve_protocol(&me.name, services, inbox, find_node, |_| (), &mut driver).await?;
     // The server may stop before the node has left, because it does not wait for outgoing links.

@@ -90,7 +90,7 @@ async fn duplicate_node_and_other_initial_members_are_rejected_with_the_reason()
     let group = start().await;
     let address = free_address();
     let duplicate = start_duplicate(&group, &address).expect_failure(DEADLINE).await;
-    assert!(duplicate.contains(&format!("1 at {address} claims to be node 1")), "{duplicate}");
+    assert!(duplicate.contains(&format!("its twin at {}", group.address(1))), "{duplicate}");
     let fourth = group.spawn(4, &[("MULTICAST_NODES", &group.member_list("", 1..=4))]);
     let reason = "node 4 lists the initial members 1, 2, 3, 4, not 1, 2, 3";
     until_logged(&fourth, reason).await;

@@ -185,9 +185,16 @@ fn peers(
     // An id is the position in the list of processes, so all processes need the same list.
     let cluster = topology.processes.values().map(|info| &*info.name).collect::<Vec<_>>().join(",");
     let seeds = Some(topology.processes.keys().copied().map(peer).collect::<Result<_, _>>()?);
-    let identity = Identity { system: "overlay", version: VERSION, cluster, me: peer(me)?, seeds };
+    let identity = Identity {
+        system: "overlay",
+        version: VERSION,
+        cluster,
+        me: peer(me)?,
+        seeds,
+        uniqueness: None,
+    };
     let neighbors = topology.process(me).neighbors.clone();
-    let peers = Peers::with_hooks(chassis, identity, inbox, Neighbors(neighbors.clone()));
+    let peers = Peers::new(chassis, identity, inbox, Neighbors(neighbors.clone()));
     for neighbor in neighbors {
         peers.add(peer(neighbor)?);
     }

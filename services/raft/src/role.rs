@@ -239,6 +239,7 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
         client_host: settings.client_host,
         initial_members,
         owner,
+        directory,
         storage,
         is_marked_new,
         quota_bytes,
@@ -250,9 +251,10 @@ async fn run(chassis: Chassis) -> anyhow::Result<()> {
     let rights = Rights::new(&settings.peers, &settings.admins, &settings.clients);
     let check_rights =
         move |name: &str, path: &str| rights.check(name, &usual_path(&settings.lab_service, path));
-    let services = service.services().with_rights(check_rights);
+    let mut services = service.services().with_rights(check_rights);
     service.spawn_tasks(settings.bootstrap, settings.learner);
     let driver = drive(me, protocol, service.clone(), receiver, chassis.faults.clone());
+    let driver = service.links().unless_twin(&mut services, driver);
     let parse_peer = |name: &str| parse_id(name).ok();
     let view_observer = view_metrics(&chassis.telemetry.meter(), &metrics::GAUGES, &[]);
     let serving = async {

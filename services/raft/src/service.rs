@@ -33,6 +33,7 @@ mod slow_disk;
 mod store;
 mod traces;
 
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -96,6 +97,7 @@ pub(crate) struct Node {
     pub(crate) client_host: Option<String>,
     pub(crate) initial_members: Members,
     pub(crate) owner: Owner,
+    pub(crate) directory: PathBuf,
     pub(crate) storage: Storage,
     /// Whether the creator of the data directory has said that the cluster is new.
     pub(crate) is_marked_new: bool,
@@ -220,6 +222,10 @@ impl Service {
             Some(_) => services,
             None => services.with(PeerServiceServer::new(self.clone())),
         }
+    }
+
+    pub(crate) fn links(&self) -> &Peers<Raft> {
+        &self.0.peers
     }
 
     /// Starts the tasks that run beside the protocol. They end with the process.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::peers::{Identity, Peer, Peers};
+use chassis::peers::{Identity, Peer, Peers, Uniqueness};
 use chassis::process::compat::{Prompt, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use tokenring_protocol::{Config, Member, TokenRing};
@@ -192,8 +192,12 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         tokio::spawn(prompt::run(prompt, client));
     }
     let seeds = Some(machines.clone());
-    let identity = Identity { system: "tokenring", version: VERSION, cluster, me, seeds };
-    let peers = Peers::new(&chassis, identity, inbox.clone());
+    // A machine that replaces another one has only its name in common with it.
+    let directory = (!chassis.common.textbook).then(|| settings.directory.into());
+    let uniqueness = Some(Uniqueness { identity: me.id.0, directory });
+    let identity =
+        Identity { system: "tokenring", version: VERSION, cluster, me, seeds, uniqueness };
+    let peers = Peers::new(&chassis, identity, inbox.clone(), ());
     machines.into_iter().for_each(|peer| peers.add(peer));
     let ring = config.initial;
     let events = chassis.events.clone();
@@ -201,9 +205,9 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
     tokio::spawn(service.clone().link_to_next(config.me));
     let limit = LEAVE_TIMEOUTS * config.token_timeout;
     tokio::spawn(service.clone().leave_on_shutdown(stop, chassis.shutdown.clone(), limit));
-    let services = service.add_to(Services::default());
+    let mut services = service.add_to(Services::default());
     let driver = drive(config.me, protocol, service, receiver, chassis.faults.clone());
-    let driver = peers.unless_rejected(driver);
+    let driver = peers.unless_twin(&mut services, driver);
     let find_node = move |name: &str| peers.find_node(name);
     chassis.serve_protocol(&name, services, inbox, find_node, |_| (), driver).await
 }

@@ -2,10 +2,11 @@
 //! members.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
-use chassis::disk::{Directory, write_durably};
+use chassis::disk::{Directory, FileLock, write_durably};
 use serde::{Deserialize, Serialize};
 use serde_json::{Deserializer, Value};
 use tokenring_protocol::Record;
@@ -22,6 +23,7 @@ pub(crate) struct Storage {
     path: PathBuf,
     /// The names of the machines, separated by commas.
     machines: String,
+    _lock: Arc<FileLock>,
 }
 
 impl Storage {
@@ -33,13 +35,20 @@ impl Storage {
     ) -> anyhow::Result<(Self, Option<Record>)> {
         Directory::create(directory).with_context(|| directory.display().to_string())?;
         let path = directory.join(format!("{name}.round"));
+        let lock = FileLock::try_acquire(&path.with_extension("lock"));
+        let lock = lock.with_context(|| directory.display().to_string())?.with_context(|| {
+            format!(
+                "another process is running as {name} in {}; stop it first",
+                directory.display()
+            )
+        })?;
         let record = match fs::read_to_string(&path) {
             Ok(text) => parse(&text, machines).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.into()),
         };
         let record = record.with_context(|| path.display().to_string())?;
-        Ok((Self { path, machines: machines.to_owned() }, record))
+        Ok((Self { path, machines: machines.to_owned(), _lock: Arc::new(lock) }, record))
     }
 
     /// Replaces the record, so that it survives a crash at any moment. Blocks.
@@ -85,6 +94,8 @@ mod tests {
             Record { round: 8, membership: Membership { version: FencingToken(5), added } };
         open("l1").unwrap().0.write(record.clone()).unwrap();
         assert_eq!(open("l1").unwrap().1, Some(record));
+        let error = open("l1").and_then(|_first| open("l1")).unwrap_err().to_string();
+        assert!(error.contains("another process is running as l1"), "{error}");
         assert_eq!(open("l2").unwrap().1, None);
         let error = format!("{:#}", Storage::open(directory.path(), "l1", "l1").unwrap_err());
         assert!(error.contains("the machines were l1,l2 and are now l1,"), "{error}");

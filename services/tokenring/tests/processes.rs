@@ -214,14 +214,16 @@ async fn fencing_tokens_keep_growing_after_an_upgrade() {
 }
 
 #[tokio::test]
-async fn node_with_a_duplicate_name_is_rejected() {
+async fn second_node_with_the_same_name_stops_and_fails_the_check() {
     let ring = start(2, &[]);
-    until_linked(&ring).await;
-    let address = free_address();
-    let machines = format!("l1={address},l2={}", ring.address(2));
-    let duplicate = ring.spawn(1, &[("TOKENRING_MACHINES", &machines)]);
-    let log = duplicate.expect_failure(DEADLINE).await;
-    assert!(log.contains(&format!("l1 at {address} claims to be node 1")), "{log}");
+    lock_and_unlock(&ring, 1).await;
+    let machines = format!("l1={},l2={}", free_address(), ring.address(2));
+    let directory = ring.directory().join("twin").display().to_string();
+    let variables = [("TOKENRING_MACHINES", &*machines), ("TOKENRING_DIRECTORY", &directory)];
+    let twin = ring.spawn(1, &variables);
+    until_logged(&twin, &format!("its twin at {}", ring.address(1))).await;
+    new_shell(&ring).fail("check", 3).await;
+    lock_and_unlock(&ring, 1).await;
 }
 
 #[tokio::test]

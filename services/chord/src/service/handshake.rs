@@ -65,7 +65,10 @@ impl Hooks for LinkHooks {
         Ok(())
     }
 
-    async fn on_wrong_node(&self, peer: &peers::Peer) {
+    async fn on_rejected(&self, peer: &peers::Peer, code: &str, _: &str) {
+        if code != peers::OTHER_NODE {
+            return;
+        }
         let peer = Peer { id: peer.id.into(), address: peer.address.as_str().into() };
         self.inbox.put(Input::Request(Request::WrongPeer(peer))).await;
     }

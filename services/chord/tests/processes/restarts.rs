@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use rustix::process::Signal;
+use testing::cluster::copy_directory;
 use testing::wait::until_logged;
 
 use crate::ring::TestRing;
@@ -18,6 +19,32 @@ async fn ring_keeps_its_keys_when_all_nodes_return_at_new_addresses() {
         (1..=3).for_each(|number| ring.nodes.change_address(number));
         ring.grow(3).await;
         ring.assert_all_found(&keys).await;
+    }
+}
+
+#[tokio::test]
+async fn moved_node_continues_and_its_old_process_stops_when_it_wakes_up() {
+    for mut ring in [TestRing::with_registry(8, &[]).await, TestRing::without_registry(3)] {
+        ring.grow(4).await;
+        let keys = ring.fill().await;
+        let old = ring.nodes.take(4);
+        old.signal(Signal::STOP);
+        copy_directory(&ring.directory(4), &ring.directory(5));
+        ring.nodes.run(5);
+        ring.wait_until_stable().await;
+        old.signal(Signal::CONT);
+        until_logged(&old, &format!("its twin at {}", ring.nodes.address(5))).await;
+        // No endpoint names the old process.
+        let check = ring.shell().run("check").await;
+        assert!(check.text.contains("has stopped voting and serving"), "{}", check.text);
+        drop(old);
+        ring.wait_until_stable().await;
+        ring.assert_all_found(&keys).await;
+
+        // Nobody could warn it again.
+        ring.nodes.kill_all();
+        ring.nodes.run(4);
+        until_logged(&ring.nodes[4], "has stopped voting and serving").await;
     }
 }
 

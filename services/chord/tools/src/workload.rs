@@ -87,6 +87,7 @@ const DEFAULT: Workload = Workload {
             FaultKind::PowerLoss,
             FaultKind::Wipe,
             FaultKind::Damage,
+            FaultKind::Twin,
             FaultKind::Restart,
             FaultKind::RestartAll,
             FaultKind::Stall,
@@ -102,6 +103,7 @@ const DEFAULT: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::TWIN,
             MinimumSize {
                 nodes: 4,
                 reason: "a write needs three copies on the other nodes",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -25,16 +25,13 @@ use crate::supervisor::{Supervisor, preflight};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The data directories of each service.
-pub(crate) type Volumes = BTreeMap<String, Vec<PathBuf>>;
-
 /// Starts a system on free ports, runs `work` against it, and stops it. The context must come from
 /// [`prepare`].
 pub(crate) async fn with_topology<T>(
     system: &str,
     nodes: Option<u32>,
     context: &Context,
-    work: impl AsyncFnOnce(&Context, Volumes) -> Result<T>,
+    work: impl AsyncFnOnce(&Context, Vec<Unit>) -> Result<T>,
 ) -> Result<T> {
     let directory = context.directory()?;
     directory.create()?;
@@ -45,7 +42,7 @@ pub(crate) async fn with_topology<T>(
     let mut claims = Claims::new(directory.path());
     let topology = topology.with_sizes(&sizes)?;
     let plan = plan_system(system, topology, &directory, &mut claims, &BTreeMap::new()).await?;
-    let volumes = plan.units.iter().map(|unit| (unit.service.clone(), volumes(unit))).collect();
+    let units = plan.units.clone();
     preflight::check(&plan, None).await?;
     sizes.iter().try_for_each(|(system, size)| directory.write_size(system, *size))?;
     let started = Instant::now();
@@ -68,7 +65,7 @@ pub(crate) async fn with_topology<T>(
         let healthy =
             wait_until_healthy(DEFAULT_TIMEOUT_S, async || control::state(&directory).await);
         let result = match healthy.await {
-            Ok(_) => work(context, volumes).await,
+            Ok(_) => work(context, units).await,
             Err(error) => Err(error),
         };
         // All services may have exited already.
@@ -109,11 +106,6 @@ pub(crate) fn prepare(
     }
     let files = Files { compose: None, config: None, ..context.files.clone() };
     Ok(Context { files, environment, palette: context.palette })
-}
-
-fn volumes(unit: &Unit) -> Vec<PathBuf> {
-    let volumes = unit.mounts.iter().filter(|mount| mount.is_volume);
-    volumes.map(|mount| mount.path.clone()).collect()
 }
 
 /// Plans a system on free ports, except for the port variables that have a number in `kept`.

@@ -31,7 +31,8 @@ use self::output::Output;
 use self::pods::{DELETIONS, Pods};
 use self::show::ProgressDisplay;
 use crate::cluster::textbook;
-use crate::cluster::throwaway::{self, Volumes};
+use crate::cluster::throwaway;
+use crate::compose::plan::Unit;
 use crate::context::Context;
 use crate::supervisor::stop_signals;
 
@@ -229,14 +230,14 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     } else if options.running {
         let context = &with_config(context)?;
         let signals = stop_signals()?;
-        test_processes(workload, &options, &plan, context, Volumes::new(), &output, signals).await?
+        test_processes(workload, &options, &plan, context, Vec::new(), &output, signals).await?
     } else {
         check_new_cluster(workload, &options, context)?;
         // Do this first, because starting the cluster may fail or be interrupted.
         output.remove_previous_run()?;
         let signals = stop_signals()?;
-        let work = async |context: &Context, volumes| {
-            test_processes(workload, &options, &plan, context, volumes, &output, signals).await
+        let work = async |context: &Context, units| {
+            test_processes(workload, &options, &plan, context, units, &output, signals).await
         };
         let context = throwaway::prepare(&output.cluster(), plan.timing.settings, context)?;
         throwaway::with_topology(workload.system, options.nodes, &with_config(&context)?, work)
@@ -323,6 +324,13 @@ fn plan(workload: &Workload, options: &Options) -> Result<fault_test::Options> {
     if options.faults.is_empty() && (options.quick || options.running || options.textbook) {
         kinds.retain(|kind| *kind != FaultKind::Overload);
     }
+    if options.running || options.kubernetes || options.textbook {
+        ensure!(
+            !options.faults.contains(&FaultKind::Twin),
+            "--faults twin cannot be combined with --running, --kubernetes or --textbook"
+        );
+        kinds.retain(|kind| *kind != FaultKind::Twin);
+    }
     if options.running {
         for harmful in [FaultKind::Wipe, FaultKind::Damage] {
             ensure!(
@@ -362,11 +370,11 @@ async fn test_processes(
     options: &Options,
     plan: &fault_test::Options,
     context: &Context,
-    volumes: Volumes,
+    units: Vec<Unit>,
     output: &Output,
     signals: StopSignals,
 ) -> Result<TestRun> {
-    let mut processes = Processes::new(workload.system, context, volumes).await?;
+    let mut processes = Processes::new(workload.system, context, units).await?;
     if plan.kinds.iter().any(|kind| kind.changes_size()) {
         processes.allow_scaling(context)?;
     }

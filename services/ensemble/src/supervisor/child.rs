@@ -35,6 +35,16 @@ impl Launcher {
     }
 }
 
+/// Returns the command that runs a service's role. The process stops when its input closes.
+pub(crate) fn role_command(executable: &Path, unit: &Unit) -> Command {
+    let mut command = Command::new(executable);
+    // Ctrl-C in the terminal must reach only the parent, which stops its children itself.
+    platform::detach_from_terminal(command.as_std_mut());
+    command.args(["role", unit.role.name]).env_clear().envs(&unit.environment);
+    command.stdin(Stdio::piped()).kill_on_drop(true);
+    command
+}
+
 pub(crate) struct Process {
     child: Child,
     pub(crate) pid: u32,
@@ -46,19 +56,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(unit: &Unit, sink: &Arc<Sink>, launcher: &Launcher) -> io::Result<Self> {
-        let mut command = Command::new(&launcher.executable);
-        // Ctrl-C in the terminal must reach only the supervisor, which stops the children itself.
-        platform::detach_from_terminal(command.as_std_mut());
         let can_enter = unit.directory.is_absolute() && unit.directory.join(".").is_dir();
-        let mut child = command
-            .args(["role", unit.role.name])
-            .env_clear()
-            .envs(&unit.environment)
+        let mut child = role_command(&launcher.executable, unit)
             .current_dir(if can_enter { &unit.directory } else { &launcher.fallback_directory })
-            .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            .kill_on_drop(true)
             .spawn()?;
         let pid = child.id().ok_or_else(|| io::Error::other("the process exited immediately"))?;
         let mut copies = JoinSet::new();

@@ -14,7 +14,7 @@
 //!   whose id or name belongs to another running node. Both nodes log the rejection. [`Hooks`] can
 //!   add more checks.
 //! - A node may restart at another address, once its old address no longer responds.
-//! - A rejection never stops a member: see [`Links::unless_rejected`].
+//! - Of two running nodes with the same identity, one stops: see [`Links::unless_twin`].
 //! - There are at most 1,024 links. At that limit, a new link replaces the least recently used one.
 //!
 //! # Messages
@@ -40,6 +40,7 @@
 //! - `queue.rs`: the bounded send queue of a link.
 //! - `reader.rs`: reassembles and delivers the messages of a stream.
 //! - `signals.rs`: runs the link monitor, and carries its pings on a second connection.
+//! - `twins.rs`: stops one of two running nodes that have the same identity.
 //! - `typed.rs`: [`Peers`], which sends and delivers the messages of one protocol.
 
 pub mod codec;
@@ -54,6 +55,7 @@ mod reader;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod twins;
 mod typed;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +63,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::stream::once;
 use prost::Message as _;
@@ -80,11 +82,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt as _;
 use tracing::{debug, warn};
 
-use self::delayed::{Delayed, Lane};
+use self::delayed::Delayed;
 use self::installation::Installation;
-use self::link::{PeerLink, StreamId};
+use self::link::{PeerLink, Process, StreamId};
 pub use self::node_list::{check_members, id_from_name, parse_nodes};
 use self::signals::micros;
+pub use self::twins::Uniqueness;
 use self::typed::AnyInbox;
 pub use self::typed::Peers;
 use crate::base::span::Span;
@@ -109,17 +112,15 @@ const LOSS_INTERVAL: Duration = Duration::from_millis(100);
 /// How often links without messages are closed.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 1 });
-/// A node that has run for this long counts as a member, even if it is alone.
-const START_PERIOD: Duration = Duration::from_secs(if cfg!(test) { 60 } else { 10 });
-/// How long a rejected new node waits for another node that accepts it.
-const REJECTION_GRACE: Duration = Duration::from_secs(1);
 
 /// The other node has a newer link already.
 const ALREADY_LINKED: &str = "ALREADY_LINKED";
 /// The node at this address has another id.
-const OTHER_NODE: &str = "OTHER_NODE";
-/// Another running node has this id or name.
+pub const OTHER_NODE: &str = "OTHER_NODE";
+/// Another node has this id, name or identity.
 const OTHER_IDENTITY: &str = "OTHER_IDENTITY";
+/// The other node has stopped because of its twin.
+const STOPPED_TWIN: &str = "STOPPED_TWIN";
 /// The two nodes belong to different installations.
 const OTHER_INSTALLATION: &str = "OTHER_INSTALLATION";
 
@@ -153,6 +154,8 @@ pub struct Identity {
     /// The nodes that its settings name, which identify its installation. `None` accepts nodes of
     /// every installation, for a system whose [`Hooks`] distinguish them.
     pub seeds: Option<Vec<Peer>>,
+    /// Set by a node that runs its driver with [`Links::unless_twin`].
+    pub uniqueness: Option<Uniqueness>,
 }
 
 /// Additional checks and callbacks of a system for its links. `()` has none.
@@ -175,7 +178,7 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Called when a link to this peer is rejected, with the reason as a constant and as a text.
-    fn on_rejected(&self, _peer: &Peer, _code: &str, _reason: &str) {}
+    async fn on_rejected(&self, _peer: &Peer, _code: &str, _reason: &str) {}
 
     /// Whether the protocol keeps calling nodes that have left. A failed connection attempt is then
     /// no sign of a fault, and only a link that breaks or falls silent is reported.
@@ -185,9 +188,6 @@ pub trait Hooks: Send + Sync + 'static {
 
     /// Called when this process must stop. The links stay open until it returns.
     async fn before_close(&self) {}
-
-    /// Called when a node with another id listens at the address of this peer.
-    async fn on_wrong_node(&self, _peer: &Peer) {}
 }
 
 impl Hooks for () {}
@@ -201,9 +201,7 @@ struct Shared {
     identity: Identity,
     /// Identifies this process, so that others detect a restart.
     incarnation: u64,
-    started: Instant,
-    /// Whether this process ever had a link.
-    was_linked: AtomicBool,
+    started_unix_us: u64,
     installation: Mutex<Installation>,
     /// The incarnations whose rejection this node has logged, with the reason.
     logged_rejections: Mutex<BTreeSet<(u64, String)>>,
@@ -213,42 +211,20 @@ struct Shared {
     early_tick: Notify,
     hooks: Box<dyn Hooks>,
     links: Mutex<BTreeMap<NodeId, PeerLink>>,
-    streams: watch::Sender<Streams>,
+    /// The reader of each open stream holds a receiver.
+    streams: watch::Sender<()>,
+    /// Whether this node has stopped opening streams.
+    is_closing: AtomicBool,
     /// The peers for which a message was dropped, until the protocol is told.
     losses: watch::Sender<BTreeSet<NodeId>>,
-    /// The reason why another node rejected this node's identity.
-    rejected: watch::Sender<Option<String>>,
 }
 
 #[derive(Default)]
-struct Streams {
-    /// The number of open streams.
-    open: usize,
-    /// Whether this node has stopped opening streams.
-    is_closing: bool,
-}
-
-enum DialError {
-    /// The other node cannot be reached.
-    Unreachable(String),
-    /// The other node rejected the link. `code` is a constant such as [`OTHER_NODE`].
-    Rejected { code: String, reason: String },
-}
-
-/// Counts a stream while it is open.
-struct OpenStream<'a>(&'a watch::Sender<Streams>);
-
-impl<'a> OpenStream<'a> {
-    fn new(streams: &'a watch::Sender<Streams>) -> Self {
-        streams.send_modify(|streams| streams.open += 1);
-        Self(streams)
-    }
-}
-
-impl Drop for OpenStream<'_> {
-    fn drop(&mut self) {
-        self.0.send_modify(|streams| streams.open -= 1);
-    }
+struct DialError {
+    /// A constant such as [`OTHER_NODE`] for a rejection, or empty if the node cannot be reached.
+    code: String,
+    reason: String,
+    warning: Option<pb::TwinWarning>,
 }
 
 impl Links {
@@ -262,22 +238,25 @@ impl Links {
         if let Some((tls, (host, _))) = chassis.connector.tls().zip(address.rsplit_once(':')) {
             tls.require_name(host);
         }
+        let file = identity.uniqueness.as_ref().and_then(Uniqueness::verdict_file);
+        let read = |file| std::fs::read_to_string(file).unwrap_or_default();
+        let verdict = file.filter(|file| file.exists()).map(read);
+        chassis.waiting.twins.send_modify(|twins| twins.verdict = verdict);
         Self(Arc::new(Shared {
             installation: Mutex::new(Installation::new(&identity)),
             monitor: SharedMonitor::new(*id, chassis.common.link_margin),
             chassis: chassis.clone(),
             identity,
             incarnation: crate::base::random::seed(),
-            started: Instant::now(),
-            was_linked: AtomicBool::new(false),
+            started_unix_us: micros(UNIX_EPOCH.elapsed().unwrap_or_default()),
             logged_rejections: Mutex::default(),
             early_tick: Notify::new(),
             inbox,
             hooks,
             links: Mutex::default(),
             streams: watch::Sender::default(),
+            is_closing: AtomicBool::new(false),
             losses: watch::Sender::default(),
-            rejected: watch::Sender::default(),
         }))
     }
 
@@ -391,7 +370,7 @@ impl Links {
     }
 
     fn is_closing(&self) -> bool {
-        self.0.streams.borrow().is_closing
+        self.0.is_closing.load(Ordering::Relaxed) || self.verdict().is_some()
     }
 
     /// Why another node rejects this one, if one does.
@@ -403,42 +382,11 @@ impl Links {
         Some(format!("{name} at {address} rejects it: {reason}"))
     }
 
-    /// Runs `driver`, unless this node cannot start because a running node has its id or name.
-    ///
-    /// # Errors
-    ///
-    /// The driver failed, or the node was rejected.
-    pub fn unless_rejected<T, F: Future<Output = anyhow::Result<T>>>(
-        &self,
-        driver: F,
-    ) -> impl Future<Output = anyhow::Result<T>> + use<T, F> {
-        let links = self.clone();
-        async move {
-            tokio::select! {
-                result = driver => result,
-                reason = links.rejected() => Err(reason),
-            }
-        }
-    }
-
-    /// Waits until this node is rejected. It never returns once this node has had a link or has run
-    /// for ten seconds, because another node must not be able to stop a member.
-    async fn rejected(&self) -> anyhow::Error {
-        let mut rejected = self.0.rejected.subscribe();
-        let reason = rejected.wait_for(Option::is_some).await.expect("the sender is alive").clone();
-        tokio::time::sleep(REJECTION_GRACE).await;
-        if self.0.was_linked.load(Ordering::Relaxed) {
-            return std::future::pending().await;
-        }
-        anyhow::anyhow!(reason.unwrap_or_default())
-    }
-
     /// Closes all links after their last messages have arrived, which takes at most one second.
     pub async fn close(&self) {
-        self.0.streams.send_modify(|streams| streams.is_closing = true);
+        self.0.is_closing.store(true, Ordering::Relaxed);
         self.links().values_mut().for_each(PeerLink::stop);
-        let mut streams = self.0.streams.subscribe();
-        let _ = timeout(CLOSE_TIMEOUT, streams.wait_for(|streams| streams.open == 0)).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.0.streams.closed()).await;
     }
 
     async fn report_losses(&self) {
@@ -500,40 +448,45 @@ impl Links {
         let channel = self.connect_to(peer, CONNECT_TIMEOUT + margin).await?;
         let me = self.0.identity.me.id;
         let started = self.links().get_mut(to).and_then(|link| link.begin_handshake(me));
-        let Some(stream) = started else { return Ok(None) };
+        let Some(stream) = started.filter(|_| self.verdict().is_none()) else { return Ok(None) };
         // The messages wait until the handshake is over, so that none is lost if the other node
         // rejects this stream in favor of its own.
         let (start, outgoing) = oneshot::channel();
         let outgoing = futures_util::StreamExt::flatten(once(outgoing).map_while(Result::ok));
-        let outgoing = Delayed::new(outgoing, &self.0.chassis.faults, Lane::OutgoingData);
+        let outgoing = Delayed::data(outgoing, &self.0.chassis.faults);
         let seeds = self.installation().seeds_for(*to);
         let local = pb::Handshake { seeds, ..self.handshake(*to, stream.number) };
         let (remote, incoming) = call(channel, peer, &local, Box::pin(outgoing), margin).await?;
-        let checked = self.0.hooks.check_details(peer, &remote.details).await;
-        checked.map_err(|status| DialError::from_status(&status))?;
-        let queue =
-            self.links().get_mut(to).and_then(|link| link.end_handshake(stream, remote.epoch));
-        self.record_link(*to, &remote);
-        if queue.is_some() {
-            // This node may have learned new fingerprints during the handshake.
-            self.share_fingerprints_since(*to, &local.fingerprints);
+        if remote.identity.is_some() {
+            self.check_unique(peer, &remote).await?;
+        }
+        self.0.hooks.check_details(peer, &remote.details).await?;
+        let end = |link: &mut PeerLink| link.end_handshake(stream, remote.epoch);
+        let Some(queue) = self.links().get_mut(to).and_then(end) else { return Ok(None) };
+        self.record_link(peer, &remote);
+        // This node may have learned new fingerprints during the handshake.
+        let hashes = self.installation().fingerprints();
+        if let Some(link) = self.links().get_mut(to).filter(|_| hashes != local.fingerprints) {
+            link.push(Content::Fingerprints(pb::Fingerprints { hashes }));
         }
         // An error means that the connection has just broken, which the reader will detect.
-        let is_newest = queue.map(|queue| start.send(queue)).is_some();
-        Ok(is_newest.then_some((stream, incoming)))
+        let _ = start.send(queue);
+        Ok(Some((stream, incoming)))
     }
 
     async fn connect_to(&self, peer: &Peer, limit: Duration) -> Result<Channel, DialError> {
         let failures = self.links().get(&peer.id).map_or(0, |link| link.failures);
         let connector = self.0.chassis.connector.starting_at(failures);
-        connector
-            .connect(&peer.address, limit)
-            .await
-            .map_err(|error| DialError::from_connect(&error))
+        connector.connect(&peer.address, limit).await.map_err(|error| {
+            let remedy = connect_remedy(&error).map(|remedy| format!("; {remedy}"));
+            DialError::unreachable(format!("{error}{}", remedy.unwrap_or_default()))
+        })
     }
 
     fn handshake(&self, to: NodeId, link: u64) -> pb::Handshake {
-        let Identity { system, version, cluster, me, .. } = &self.0.identity;
+        let Identity { system, version, cluster, me, uniqueness, .. } = &self.0.identity;
+        let is_responsive = |link: &&PeerLink| link.is_responsive(self.0.monitor.now());
+        let responsive_peers = self.links().values().filter(is_responsive).count() as u64;
         let broken_streams = self.links().get(&to).map_or(0, |link| link.broken_streams);
         pb::Handshake {
             system: (*system).to_owned(),
@@ -548,26 +501,32 @@ impl Links {
             link,
             incarnation: self.0.incarnation,
             fingerprints: self.installation().fingerprints(),
-            seeds: Vec::new(),
-            is_probe: false,
-            is_for_signals: false,
             instance: self.0.chassis.telemetry.instance().to_owned(),
             details: self.0.hooks.details(to),
+            identity: uniqueness.as_ref().map(|uniqueness| uniqueness.identity),
+            responsive_peers,
+            started_unix_us: self.0.started_unix_us,
+            ..pb::Handshake::default()
         }
     }
 
     /// Records a handshake that has succeeded.
-    fn record_link(&self, node: NodeId, remote: &pb::Handshake) {
-        self.0.was_linked.store(true, Ordering::Relaxed);
-        self.installation().mark_contacted(node);
-        if let Some(link) = self.links().get_mut(&node) {
-            link.incarnation = Some(remote.incarnation);
-            link.set_instance(&remote.instance);
-            if link.is_open() {
-                self.0.monitor.lock().open(node);
+    fn record_link(&self, peer: &Peer, remote: &pb::Handshake) {
+        let pb::Handshake { incarnation, identity, .. } = *remote;
+        self.installation().mark_contacted(peer.id);
+        for (id, link) in self.links().iter_mut() {
+            if *id == peer.id {
+                link.process = Some(Process { peer: peer.clone(), incarnation, identity });
+                link.set_instance(&remote.instance);
+                if link.is_open() {
+                    self.0.monitor.lock().open(*id);
+                }
+            } else if link.has_identity(identity) {
+                // The node has a new id. If its old process wakes up, it must pass a handshake.
+                link.forget_process();
             }
         }
-        self.merge_fingerprints(node, &remote.fingerprints);
+        self.merge_fingerprints(peer.id, &remote.fingerprints);
     }
 
     /// Accepts every node with this fingerprint. A system that stores its cluster's identity passes
@@ -589,18 +548,10 @@ impl Links {
         }
     }
 
-    fn share_fingerprints_since(&self, to: NodeId, sent: &[u64]) {
-        let known = self.installation().fingerprints();
-        if let Some(link) = self.links().get_mut(&to).filter(|_| known != sent) {
-            link.push(Content::Fingerprints(pb::Fingerprints { hashes: known }));
+    async fn fail(&self, peer: &Peer, DialError { code, reason, warning }: DialError) {
+        if let Some(warning) = warning {
+            tokio::spawn(self.clone().on_warning(warning));
         }
-    }
-
-    async fn fail(&self, peer: &Peer, error: DialError) {
-        let (code, reason) = match error {
-            DialError::Rejected { code, reason } => (code, reason),
-            DialError::Unreachable(reason) => (String::new(), reason),
-        };
         let is_new = {
             let mut links = self.links();
             let Some(link) = links.get_mut(&peer.id) else { return };
@@ -616,17 +567,11 @@ impl Links {
         } else {
             warn!(to = peer.name, reason, code, "rejected by another node")
         }
-        if !code.is_empty() {
-            self.0.hooks.on_rejected(peer, &code, &reason);
-        }
         if code == OTHER_INSTALLATION {
             self.installation().mark_contacted(peer.id);
         }
-        if code == OTHER_IDENTITY && self.0.started.elapsed() < START_PERIOD {
-            self.0.rejected.send_replace(Some(reason));
-        }
-        if code == OTHER_NODE {
-            self.0.hooks.on_wrong_node(peer).await;
+        if !code.is_empty() {
+            self.0.hooks.on_rejected(peer, &code, &reason).await;
         }
         self.0.inbox.put_unreachable(peer.id).await;
     }
@@ -638,23 +583,20 @@ pub fn rejection(reason: &str, message: String) -> Status {
 }
 
 impl DialError {
-    fn from_connect(error: &anyhow::Error) -> Self {
-        Self::Unreachable(match connect_remedy(error) {
-            Some(remedy) => format!("{error}; {remedy}"),
-            None => error.to_string(),
-        })
+    fn unreachable(reason: String) -> Self {
+        Self { reason, ..Self::default() }
     }
+}
 
-    fn from_status(status: &Status) -> Self {
-        match status.get_details_error_info() {
-            Some(info) if status.code() == Code::FailedPrecondition => {
-                Self::Rejected { code: info.reason, reason: status.message().to_owned() }
-            }
-            _ if status.code() == Code::PermissionDenied => {
-                Self::Rejected { code: "NO_RIGHT".into(), reason: status.message().to_owned() }
-            }
-            Some(_) | None => Self::Unreachable(reason(status)),
-        }
+impl From<Status> for DialError {
+    fn from(status: Status) -> Self {
+        let code = match status.get_details_error_info() {
+            Some(info) if status.code() == Code::FailedPrecondition => info.reason,
+            _ if status.code() == Code::PermissionDenied => "NO_RIGHT".to_owned(),
+            Some(_) | None => return Self::unreachable(reason(&status)),
+        };
+        let warning = read_handshake(status.metadata()).and_then(|remote| remote.warning);
+        Self { code, reason: status.message().to_owned(), warning }
     }
 }
 
@@ -684,9 +626,9 @@ async fn call(
     let limit = HANDSHAKE_TIMEOUT + margin;
     let Ok(response) = timeout(limit, client.link(request)).await else {
         let reason = format!("{}: the handshake timed out after {limit:.0?}", peer.address);
-        return Err(DialError::Unreachable(reason));
+        return Err(DialError::unreachable(reason));
     };
-    let response = response.map_err(|status| DialError::from_status(&status))?;
+    let response = response?;
     let remote = read_handshake(response.metadata()).unwrap_or_default();
     let frames = response.into_inner().map(|response| Ok(response?.frame.unwrap_or_default()));
     Ok((remote, Box::pin(frames)))
@@ -722,7 +664,13 @@ impl PeerService for Links {
             Ok(response)
         };
         let log_rejection = |rejection: &Status| self.log_rejection(&remote, rejection);
+        if let Some(verdict) = self.verdict() {
+            return Err(rejection(STOPPED_TWIN, format!("it {verdict}")));
+        }
         self.check_installation(&remote).inspect_err(log_rejection)?;
+        if let Some(warning) = remote.warning.clone() {
+            tokio::spawn(self.clone().on_warning(warning));
+        }
         if remote.is_probe {
             return respond(Box::pin(tokio_stream::empty()));
         }
@@ -731,18 +679,19 @@ impl PeerService for Links {
         }
         let stream = StreamId { number: remote.link, opened_by: from };
         let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
-        self.check_identity(&remote).await.inspect_err(log_rejection)?;
+        self.check_unique(&peer, &remote).await.inspect_err(log_rejection)?;
+        self.check_names(&peer).inspect_err(log_rejection)?;
         self.0.hooks.verify(&peer).await.inspect_err(log_rejection)?;
         self.0.hooks.check_details(&peer, &remote.details).await.inspect_err(log_rejection)?;
         if self.is_closing() {
             return Err(Status::unavailable("this node is no longer accepting links"));
         }
-        self.add(peer);
+        self.add(peer.clone());
         let queue = self.links().get_mut(&from).and_then(|link| link.accept(stream, remote.epoch));
         let Some((queue, may_have_lost_messages)) = queue else {
             return Err(rejection(ALREADY_LINKED, "a newer link already exists".to_owned()));
         };
-        self.record_link(from, &remote);
+        self.record_link(&peer, &remote);
         let peers = self.clone();
         tokio::spawn(async move {
             if may_have_lost_messages {
@@ -750,6 +699,6 @@ impl PeerService for Links {
             }
             peers.read(from, stream, incoming).await;
         });
-        respond(Box::pin(Delayed::new(queue, &self.0.chassis.faults, Lane::OutgoingData)))
+        respond(Box::pin(Delayed::data(queue, &self.0.chassis.faults)))
     }
 }

@@ -17,8 +17,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::bytes::escape;
 use crate::checks::{Checker, Guarantee, Observation, Verdict};
-use crate::watch::{Report, Update, now, watch};
+use crate::watch::{Report, Update, identify, now, watch};
 use crate::{Cell, Color, Failure, Node, Panel, Session, Table, paint};
 
 /// The exit code when a guarantee is violated.
@@ -70,6 +71,8 @@ impl Check {
         }
         let nodes = session.required_nodes(panel.system)?;
         let (mut guarantees, mut unobserved) = self.watch_nodes(session, panel, &nodes).await;
+        let addresses = nodes.iter().map(|node| node.address.clone()).collect();
+        guarantees.extend(twins(session, addresses).await);
         let mut doubts = Vec::new();
         let mut is_silent = unobserved.len() == nodes.len();
         for (Node { service, address, .. }, waiting) in waits(session, &nodes).await {
@@ -162,6 +165,28 @@ pub async fn probe(
         }
         Err(failure) => doubts.push(format!("a test request failed: {failure}")),
     }
+}
+
+/// Returns a violated guarantee if a running process has stopped because of its twin. It asks the
+/// nodes at these addresses, and then the twins that they have seen, which no setting may name.
+pub async fn twins(session: &Session, mut addresses: BTreeSet<String>) -> Option<Guarantee> {
+    let mut evidence = BTreeSet::new();
+    for _ in 0..2 {
+        let mut requests = JoinSet::new();
+        for address in std::mem::take(&mut addresses) {
+            let connector = session.connector().clone();
+            requests.spawn(async move { (identify(&connector, &address).await, address) });
+        }
+        for (response, address) in requests.join_all().await {
+            let Some(twins) = response.and_then(|response| response.twins) else { continue };
+            addresses.extend(twins.addresses);
+            let line = |verdict: String| format!("{address} {}", escape(verdict.as_bytes()));
+            evidence.extend(twins.verdict.map(line));
+        }
+    }
+    let mut verdict = Verdict::new("check/twins", "No two running nodes have the same identity");
+    verdict.check(now(), evidence);
+    Some(verdict.guarantee()).filter(|guarantee| guarantee.passed == Some(false))
 }
 
 /// Checks a report. Returns false if it has no view.

@@ -27,7 +27,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Parser};
 
-pub use self::check::{Check, INCONCLUSIVE, VIOLATED, probe, report, waiting, waits};
+pub use self::check::{Check, INCONCLUSIVE, VIOLATED, probe, report, twins, waiting, waits};
 pub use self::examples::{Crash, Example, Examples};
 pub use self::execution::Execution;
 pub use self::leader::Leader;

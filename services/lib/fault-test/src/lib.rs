@@ -42,7 +42,7 @@ pub use self::client::{Client, PendingOperation};
 pub use self::endpoints::{AtEndpoints, Endpoints, Probe, run_at_endpoints};
 pub use self::faults::{NemesisConfig, Timing, parse_views};
 pub use self::load::Load;
-pub use self::nemesis::{Cluster, EXTRA_NODES, Ports, Scalable, Step};
+pub use self::nemesis::{Cluster, EXTRA_NODES, Ports, Scalable, Step, TwinPlan};
 pub use self::observer::{NodeEvent, NodeStatus, NodeTimeline};
 pub use self::progress::check_progress;
 pub use self::recorder::STALE_READ;

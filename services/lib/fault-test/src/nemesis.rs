@@ -2,6 +2,7 @@
 
 mod damage;
 mod scaling;
+mod twin;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,6 +20,8 @@ use tokio::time::{Instant, sleep};
 
 use self::damage::DamagedFile;
 pub use self::scaling::{EXTRA_NODES, Ports, Scalable, Step};
+use self::twin::Twin;
+pub use self::twin::TwinPlan;
 use crate::faults::NemesisConfig;
 use crate::observer::Observer;
 use crate::recorder::Recorder;
@@ -59,6 +62,11 @@ pub trait Cluster: Send + Sync {
         Vec::new()
     }
 
+    /// Plans a second process with a service's settings, but with its own address and directory.
+    fn plan_twin(&self, _service: &str) -> anyhow::Result<TwinPlan> {
+        bail!("only local processes can be copied")
+    }
+
     /// What a service's process has used, if the operating system tells.
     fn usage(&self, _service: &str) -> Option<Usage> {
         None
@@ -89,6 +97,8 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) resized: Option<usize>,
     /// The first promise that the system broke during such a fault.
     pub(crate) scale_failure: Option<anyhow::Error>,
+    /// The first service whose twin has not stopped.
+    pub(crate) surviving_twin: Option<String>,
 }
 
 pub(crate) struct ActiveFault {
@@ -99,6 +109,7 @@ pub(crate) struct ActiveFault {
     stopped: Vec<String>,
     /// A file of the first node.
     damaged: Option<DamagedFile>,
+    twin: Option<Twin>,
     /// How often the observer had lost each service before the fault.
     disconnects: BTreeMap<String, u64>,
     /// Whether all steps of the injection have ended.
@@ -186,6 +197,7 @@ impl Nemesis<'_> {
             nodes: groups.hit.clone(),
             stopped: Vec::new(),
             damaged: None,
+            twin: None,
             disconnects: self.observer.disconnects(),
             is_injected: false,
         });
@@ -225,6 +237,7 @@ impl Nemesis<'_> {
                 Ok(())
             }
             FaultKind::Damage => self.damage(hit).await,
+            FaultKind::Twin => self.start_twin(&hit[0]).await,
             FaultKind::Pause | FaultKind::MajorityLoss => self.pause(hit, for_ms).await,
             FaultKind::Partition | FaultKind::OneWayPartition | FaultKind::Bridge => {
                 let frontend = self.cluster.frontend();
@@ -279,6 +292,9 @@ impl Nemesis<'_> {
 
     /// Heals the newest fault. It can be canceled and called again.
     async fn heal_newest(&mut self) {
+        if let Some(twin) = self.active.last_mut().and_then(|active| active.twin.as_mut()) {
+            twin.remove().await;
+        }
         let Some(active) = self.active.last() else { return };
         let index = active.index;
         let result = if self.faults[index].kind.is_applied_by_process() {

@@ -108,6 +108,7 @@ pub async fn run(
         active: Vec::new(),
         resized: None,
         scale_failure: None,
+        surviving_twin: None,
     };
     let mut test = Test::new(workload, options, size, nemesis, load.idle_client());
     let mut interrupted = std::pin::pin!(interrupted);
@@ -138,16 +139,27 @@ pub async fn run(
     results.extend(failover.into_iter().chain(observed));
     results.iter_mut().for_each(|result| result.limit = workload.limit(result.id));
     results.extend(shared_results);
-    results.retain(|CheckResult { id, title, .. }| {
-        let Some(minimum) = workload.nemesis.excludes_guarantee(id, size) else { return true };
-        not_checked.push(format!("\"{title}\" is not promised at this size. It {minimum}"));
-        false
-    });
+    not_checked.extend(remove_unpromised(&mut results, workload, size));
     let mut problems = kinds_without_effect(&options.kinds, &history.faults);
     problems.extend(problem.map(|failure| format!("the final operations failed: {failure}")));
     problems.extend(is_full.then(|| HISTORY_IS_FULL.to_owned()));
     let test_run = TestRun { history, results, problems, not_checked, ..TestRun::default() };
     Ok(TestRun { nodes, events, ended_us, ..test_run })
+}
+
+/// Removes the guarantees that don't apply to this many nodes, and returns why.
+fn remove_unpromised(
+    results: &mut Vec<CheckResult>,
+    workload: &Workload,
+    size: usize,
+) -> Vec<String> {
+    let mut reasons = Vec::new();
+    results.retain(|CheckResult { id, title, .. }| {
+        let Some(minimum) = workload.nemesis.excludes_guarantee(id, size) else { return true };
+        reasons.push(format!("\"{title}\" is not promised at this size. It {minimum}"));
+        false
+    });
+    reasons
 }
 
 /// Returns the faults that apply to this many nodes, and why each of the others does not.
@@ -451,6 +463,8 @@ impl<'a> Test<'a> {
         let mut results = Vec::from_iter(has_slow_fault.then(|| self.slow_node.result()));
         let has_overload = self.options.kinds.contains(&FaultKind::Overload);
         results.extend(has_overload.then(|| self.bursts.result()));
+        let has_twins = self.options.kinds.contains(&FaultKind::Twin);
+        results.extend(has_twins.then(|| self.nemesis.twin_result()));
         let applies = self.stuck.is_some() || !self.options.kinds.is_empty();
         let checked = self.nemesis.faults.iter().filter(|fault| fault.problem.is_none()).count();
         let title = "The system recovers from every fault";

@@ -162,7 +162,7 @@ impl Schedule {
             | FaultKind::Overload => count,
             // These depend on the numbers of the nodes, so the nemesis chooses them itself.
             FaultKind::Scale | FaultKind::UnsafeRemoval => 0,
-            FaultKind::Stall | FaultKind::Slow => 1,
+            FaultKind::Stall | FaultKind::Slow | FaultKind::Twin => 1,
             FaultKind::MajorityLoss => count / 2 + 1,
             FaultKind::Kill | FaultKind::Restart | FaultKind::Wipe | FaultKind::Pause => {
                 self.group_size(max_faulty)
@@ -211,6 +211,7 @@ impl<T> Groups<T> {
             _ if kind == FaultKind::Partition && !right.is_empty() => format!("{left} | {right}"),
             _ if kind == FaultKind::Slow => format!("{left}, {}", self.slow_link),
             _ if kind == FaultKind::Damage => format!("a file of {}", list(&self.hit[..1])),
+            _ if kind == FaultKind::Twin => format!("a copy of {left}"),
             _ if kind == FaultKind::Overload => "a burst of requests".to_owned(),
             _ if kind == FaultKind::Scale => "nodes leave and join".to_owned(),
             _ if kind == FaultKind::UnsafeRemoval => "node 3, while node 2 of 3 is dead".to_owned(),

@@ -36,6 +36,14 @@ impl MinimumSize {
         reason: "it affects the messages between nodes",
     };
 
+    /// The size at which a twin meets anyone.
+    pub const TWIN: Self = Self {
+        nodes: 2,
+        faults: &[FaultKind::Twin],
+        guarantees: &[],
+        reason: "another node must see both twins",
+    };
+
     /// The size that a bridge needs.
     pub const BRIDGE: Self = Self {
         nodes: 3,

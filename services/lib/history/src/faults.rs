@@ -20,6 +20,8 @@ pub enum FaultKind {
     Wipe,
     /// Kills all processes, damages a file of one, and starts it beside those that are behind
     Damage,
+    /// Copies the directory of a running process, and starts the copy at another address
+    Twin,
     /// Shuts down some processes gracefully, and starts them again
     Restart,
     /// Shuts down all processes gracefully, and starts them again

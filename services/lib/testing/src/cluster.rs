@@ -165,6 +165,14 @@ impl<Id: Copy + Debug + Ord> Cluster<Id> {
     }
 }
 
+/// Copies a node's data directory, which has no subdirectories.
+pub fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for file in std::fs::read_dir(from).unwrap().flatten() {
+        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+    }
+}
+
 impl<'a, Id> IntoIterator for &'a Cluster<Id> {
     type Item = &'a Process;
     type IntoIter = btree_map::Values<'a, Id, Process>;

@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chassis::peers::{Hooks, Identity, Links, Peer, Peers, rejection};
+use chassis::peers::{Hooks, Identity, Links, Peer, Peers, Uniqueness, rejection};
 use chassis::{Chassis, Inbox, advice};
 use protocol::{Input, NodeId};
 use raft_protocol::{ConfChange, Configuration, Index, MemberRole};
@@ -134,8 +134,13 @@ impl Membership {
     ) -> Peers<Raft> {
         let cluster = self.node.owner.cluster.clone();
         let me = peer(self.node.id, &self.node.address);
-        let identity = Identity { system: "raft", version: VERSION, cluster, me, seeds: None };
-        Peers::with_hooks(chassis, identity, inbox, LinkChecks(self.clone()))
+        let Node { storage, directory, is_textbook, .. } = &*self.node;
+        let directory = Some(directory.clone());
+        let uniqueness =
+            (!is_textbook).then_some(Uniqueness { identity: storage.identity(), directory });
+        let identity =
+            Identity { system: "raft", version: VERSION, cluster, me, seeds: None, uniqueness };
+        Peers::new(chassis, identity, inbox, LinkChecks(self.clone()))
     }
 
     /// Whether a message comes from this node's cluster.
@@ -418,7 +423,7 @@ impl Hooks for LinkChecks {
         membership.record_identities(&[peer.id]).await.map_err(failed)
     }
 
-    fn on_rejected(&self, peer: &Peer, code: &str, reason: &str) {
+    async fn on_rejected(&self, peer: &Peer, code: &str, reason: &str) {
         // In that case this node is the one that rejects the other.
         if code != CALLED_NODE_IS_NEW {
             self.0.record_rejection(peer.id, Some(reason));

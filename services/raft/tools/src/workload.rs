@@ -100,6 +100,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::KillAll,
             FaultKind::PowerLoss,
             FaultKind::Damage,
+            FaultKind::Twin,
             FaultKind::Restart,
             FaultKind::RestartAll,
             FaultKind::Stall,
@@ -115,6 +116,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::TWIN,
             MinimumSize::SLOW,
             MinimumSize {
                 nodes: 2,

@@ -81,6 +81,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             FaultKind::KillAll,
             FaultKind::PowerLoss,
             FaultKind::Wipe,
+            FaultKind::Twin,
             FaultKind::Restart,
             FaultKind::RestartAll,
             FaultKind::Pause,
@@ -95,6 +96,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
         minimum_sizes: &[
             MinimumSize::LINKS,
             MinimumSize::BRIDGE,
+            MinimumSize::TWIN,
             MinimumSize::SLOW,
             MinimumSize {
                 nodes: 2,

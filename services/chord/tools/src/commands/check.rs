@@ -80,6 +80,9 @@ impl Arguments {
             doubts.extend(waiting.map(|waiting| format!("{} {waiting}", node.service)));
         }
         let mut guarantees = self.guarantees(&snapshot);
+        let addresses = snapshot.states().map(|(address, _)| address.to_owned());
+        let addresses = addresses.chain(others.iter().map(|node| node.address.clone()));
+        guarantees.extend(command::twins(context.session, addresses.collect()).await);
         // A request to a ring that is known to be broken would only delay the next attempt.
         if has_passed(&guarantees, &doubts) {
             let find = async { Ok(context.client.find(b"check", None).await.map(drop)?) };

@@ -1,20 +1,24 @@
 //! The cluster under test: either one that the test starts, or the one that is already running.
 
+use std::net::TcpListener;
 use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use chassis::client::inject::Injection;
 use chassis::platform::{Signal, Usage, send_signal};
 use command::{Frontend, Node};
-use fault_test::{Cluster, FaultKind, Scalable, Work};
+use fault_test::{Cluster, FaultKind, Scalable, TwinPlan, Work};
 use tokio::time::timeout;
 
 use super::scaling::ScalableSystem;
-use crate::cluster::throwaway::{Volumes, stop_services};
+use crate::cluster::throwaway::stop_services;
 use crate::commands::system::frontend::Terminal;
+use crate::compose::plan::Unit;
 use crate::context::Context;
+use crate::supervisor::child::role_command;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 
@@ -32,12 +36,12 @@ pub(super) struct Processes {
     directory: StateDirectory,
     terminal: Arc<Terminal>,
     /// Empty for a topology that the user has started, whose data must not be deleted.
-    volumes: Volumes,
+    units: Vec<Unit>,
     scalable: Option<Arc<dyn Scalable>>,
 }
 
 impl Processes {
-    pub(super) async fn new(system: &str, context: &Context, volumes: Volumes) -> Result<Self> {
+    pub(super) async fn new(system: &str, context: &Context, units: Vec<Unit>) -> Result<Self> {
         let context = &context.with_config_as_setting();
         let terminal = Arc::new(Terminal::with_timeout(OPERATION_TIMEOUT, system, context).await?);
         ensure!(
@@ -45,7 +49,7 @@ impl Processes {
             "{system} is not running; start it with `ensemble up {system}`"
         );
         let directory = context.directory()?;
-        Ok(Self { system: system.to_owned(), directory, terminal, volumes, scalable: None })
+        Ok(Self { system: system.to_owned(), directory, terminal, units, scalable: None })
     }
 
     /// Lets the nemesis change the size and the ports of the system.
@@ -122,7 +126,25 @@ impl Cluster for Processes {
     }
 
     fn volumes(&self, service: &str) -> Vec<PathBuf> {
-        self.volumes.get(service).into_iter().flatten().cloned().collect()
+        let units = self.units.iter().filter(|unit| unit.service == service);
+        let volumes = units.flat_map(|unit| &unit.mounts).filter(|mount| mount.is_volume);
+        volumes.map(|mount| mount.path.clone()).collect()
+    }
+
+    fn plan_twin(&self, service: &str) -> Result<TwinPlan> {
+        let unit = self.units.iter().find(|unit| unit.service == service);
+        let mut unit = unit.context("the test did not start it")?.clone();
+        let volume = self.volumes(service).pop().context("it has no volume")?;
+        let directory = volume.with_extension("twin");
+        let address = TcpListener::bind((unit.address.ip(), 0))?.local_addr()?;
+        let [old_port, new_port] = [unit.address, address].map(|it| format!(":{}", it.port()));
+        for value in unit.environment.values_mut() {
+            *value = value.replace(&old_port, &new_port);
+            *value = value.replace(&*volume.to_string_lossy(), &directory.to_string_lossy());
+        }
+        let mut command = role_command(&std::env::current_exe()?, &unit);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        Ok(TwinPlan { command, address: address.to_string(), directory })
     }
 
     fn usage(&self, service: &str) -> Option<Usage> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 use opentelemetry::metrics::Meter;
+use proto::ensemble::observe::v1::Twins;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::BinaryMetadataValue;
@@ -37,6 +38,7 @@ pub(crate) type Explain =
 pub(crate) struct Waiting {
     text: watch::Sender<String>,
     monitor: Arc<OnceLock<SharedMonitor>>,
+    pub(crate) twins: watch::Sender<Twins>,
 }
 
 impl Waiting {
@@ -104,7 +106,9 @@ impl Waiting {
             sleep(INTERVAL).await;
             let before = std::mem::replace(&mut disk_progress, disk::progress());
             let is_disk_stalled = before.is_some() && before == disk_progress;
+            let verdict = self.twins.borrow().verdict.clone();
             let text = match &explain {
+                _ if verdict.is_some() => Ok(verdict),
                 _ if is_disk_stalled => Ok(Some(STALLED_DISK.into())),
                 Some(explain) => timeout(INTERVAL, explain()).await,
                 None => Ok(None),

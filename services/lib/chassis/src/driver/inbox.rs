@@ -103,3 +103,24 @@ pub struct InboxReceiver<P: Protocol> {
     pub(crate) telemetry: PeerTelemetry,
     pub(crate) monitor: Arc<OnceLock<SharedMonitor>>,
 }
+
+/// A protocol that never runs: tests read its inbox.
+#[cfg(test)]
+#[derive(Debug)]
+pub(crate) struct Stub<M, R = u64>(std::marker::PhantomData<(M, R)>);
+
+#[cfg(test)]
+impl<M: Clone + std::fmt::Debug + Send + 'static, R: std::fmt::Debug + Send + 'static> Protocol
+    for Stub<M, R>
+{
+    type Message = M;
+    type Timer = ();
+    type Request = R;
+    type Notification = ();
+    type Record = ();
+    type View = ();
+
+    fn step(&mut self, _: Duration, _: Input<Self>, _: &mut protocol::Outbox<Self>) {}
+
+    fn view(&self) {}
+}

@@ -88,33 +88,17 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use protocol::Outbox;
     use tokio::task::JoinHandle;
 
     use super::*;
     use crate::driver::inbox::{InboxReceiver, Item};
 
-    /// A protocol that never runs: the tests read its inbox.
-    #[derive(Debug)]
-    struct Stub;
+    type Stub = crate::driver::inbox::Stub<(), Request>;
 
     #[derive(Debug, PartialEq, Eq)]
     enum Request {
         Echo(RequestId),
         Forget(RequestId),
-    }
-
-    impl Protocol for Stub {
-        type Message = ();
-        type Timer = ();
-        type Request = Request;
-        type Notification = ();
-        type Record = ();
-        type View = ();
-
-        fn step(&mut self, _: Duration, _: Input<Self>, _: &mut Outbox<Self>) {}
-
-        fn view(&self) {}
     }
 
     fn set_up() -> (Arc<PendingRequests<Stub, RequestId>>, InboxReceiver<Stub>) {

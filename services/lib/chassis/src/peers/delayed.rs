@@ -9,11 +9,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use prost::Message as _;
-use proto::ensemble::peers::v1::Frame;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_stream::Stream;
-use tonic::Status;
 
 use crate::driver::faults::InjectedFaults;
 
@@ -22,37 +19,14 @@ const FRAMES_LIMIT: usize = 4096;
 /// How often a waiting stream checks whether the fault has been healed.
 const HEAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a stream carries.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lane {
-    /// The bandwidth limit applies only here.
-    IncomingData,
-    OutgoingData,
-    Signals,
-}
-
-/// An item of a stream.
-pub(super) trait Item: Unpin {
-    fn bytes(&self) -> usize;
-}
-
-impl Item for Frame {
-    fn bytes(&self) -> usize {
-        self.encoded_len()
-    }
-}
-
-impl Item for Result<Frame, Status> {
-    fn bytes(&self) -> usize {
-        self.as_ref().map_or(0, Frame::bytes)
-    }
-}
-
 pub(super) struct Delayed<S: Stream> {
     /// `None` once it has ended.
     stream: Option<S>,
     faults: InjectedFaults,
-    lane: Lane,
+    /// Whether the stream carries messages rather than signals.
+    is_data: bool,
+    /// How many of a frame's bytes count toward the bandwidth limit. By default, none do.
+    pub(super) size: fn(&S::Item) -> usize,
     /// The frames that are held back, with the times at which they are due.
     held: VecDeque<(Instant, S::Item)>,
     /// When the frames so far have passed the bandwidth limit.
@@ -60,22 +34,27 @@ pub(super) struct Delayed<S: Stream> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S: Stream<Item: Item> + Unpin> Delayed<S> {
-    pub(super) fn new(stream: S, faults: &InjectedFaults, lane: Lane) -> Self {
+impl<S: Stream> Delayed<S> {
+    pub(super) fn data(stream: S, faults: &InjectedFaults) -> Self {
+        Self { is_data: true, ..Self::signals(stream, faults) }
+    }
+
+    pub(super) fn signals(stream: S, faults: &InjectedFaults) -> Self {
+        let stream = Some(stream);
         let faults = faults.clone();
+        let held = VecDeque::new();
         let free_at = Instant::now();
-        Self { stream: Some(stream), faults, lane, held: VecDeque::new(), free_at, timer: None }
+        Self { stream, faults, is_data: false, size: |_| 0, held, free_at, timer: None }
     }
 
     fn hold(&mut self, item: S::Item) {
-        let bytes = if self.lane == Lane::IncomingData { item.bytes() } else { 0 };
-        let (transfer, delay) = self.faults.link_delay(bytes, self.lane != Lane::Signals);
+        let (transfer, delay) = self.faults.link_delay((self.size)(&item), self.is_data);
         self.free_at = self.free_at.max(Instant::now()) + transfer;
         self.held.push_back((self.free_at + delay, item));
     }
 }
 
-impl<S: Stream<Item: Item> + Unpin> Stream for Delayed<S> {
+impl<S: Stream<Item: Unpin> + Unpin> Stream for Delayed<S> {
     type Item = S::Item;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {

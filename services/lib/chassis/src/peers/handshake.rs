@@ -3,19 +3,21 @@
 use std::time::Duration;
 
 use proto::ensemble::peers::v1 as pb;
-use protocol::NodeId;
 use tokio::time::Instant;
 use tonic::Status;
 use tracing::warn;
 
 use super::link::PeerLink;
+use super::twins::outranks;
 use super::{
-    Identity, Links, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer, call, rejection,
+    DialError, Identity, Links, OTHER_IDENTITY, OTHER_INSTALLATION, OTHER_NODE, Peer,
+    attach_handshake, call, rejection,
 };
 use crate::base::clock::timeout;
 
 /// A node that does not respond for this long loses its id to a new process.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 5_000 } else { 1_500 });
+pub(super) const PROBE_TIMEOUT: Duration =
+    Duration::from_millis(if cfg!(test) { 5_000 } else { 1_500 });
 /// A link can't open if connecting and the handshake take longer than this.
 const DIAL_TIME_LIMIT: Duration = Duration::from_secs(30);
 /// How many rejections are remembered, so that each is logged once.
@@ -69,49 +71,65 @@ impl Links {
         Ok(())
     }
 
-    /// Checks that no other node has the id or the name of the remote node.
-    pub(super) async fn check_identity(&self, remote: &pb::Handshake) -> Result<(), Status> {
-        let reject = |reason, known: &Peer| {
-            let message = format!(
-                "{} at {} claims to be node {}, but that is {} at {}; give each node a unique name \
-                 and id, and use the same list on all nodes",
-                remote.name, remote.address, remote.node, known.name, known.address
-            );
-            Err(rejection(reason, message))
-        };
+    /// Checks that a peer's id and name conflict with neither this node nor one that it knows.
+    pub(super) fn check_names(&self, peer: &Peer) -> Result<(), Status> {
         let me = &self.0.identity.me;
-        if remote.node == me.id.0 || remote.name == me.name {
-            return reject(OTHER_IDENTITY, me);
-        }
-        let earlier = {
-            let links = self.links();
-            let conflicts = |link: &&PeerLink| {
-                (link.peer.id.0 == remote.node) != (link.peer.name == remote.name)
+        let links = self.links();
+        let mut others = links.values().map(|link| &link.peer);
+        let other = others.find(|other| (other.id == peer.id) != (other.name == peer.name));
+        let is_me = peer.id == me.id || peer.name == me.name;
+        is_me.then_some(me).or(other).map_or(Ok(()), |known| Err(conflict(peer, known)))
+    }
+
+    /// Checks that no other running process has a peer's id or identity. If the two are twins, one
+    /// of them gets a warning.
+    pub(super) async fn check_unique(
+        &self,
+        peer: &Peer,
+        remote: &pb::Handshake,
+    ) -> Result<(), Status> {
+        let Some((rival, theirs)) = self.find_rival(peer, remote).await else { return Ok(()) };
+        let mut rejection = conflict(peer, &rival);
+        if remote.identity.is_some() && remote.identity == theirs.identity {
+            let addresses = vec![peer.address.clone(), rival.address.clone()];
+            self.0.chassis.waiting.twins.send_modify(|twins| twins.addresses = addresses);
+            let (loser, incarnation, winner) = if outranks(remote, &theirs) {
+                (rival, theirs.incarnation, peer.clone())
+            } else {
+                (peer.clone(), remote.incarnation, rival)
             };
-            match links.values().find(conflicts) {
-                Some(link) if link.is_open() => return reject(OTHER_IDENTITY, &link.peer),
-                // This node's own settings may be the wrong ones, so this is not fatal to the other
-                // node.
-                Some(link) => return reject("OTHER_MEMBERS", &link.peer),
-                None => (),
+            let warning =
+                Some(pb::TwinWarning { incarnation, node: winner.id.0, address: winner.address });
+            // A twin that claims the other's address gets only the rejection, and no probe.
+            let handshake = pb::Handshake { warning: warning.clone(), ..<_>::default() };
+            attach_handshake(rejection.metadata_mut(), &handshake);
+            let links = self.clone();
+            tokio::spawn(async move { links.call_probe(&loser, warning, DIAL_TIME_LIMIT).await });
+        }
+        Err(rejection)
+    }
+
+    async fn find_rival(
+        &self,
+        peer: &Peer,
+        remote: &pb::Handshake,
+    ) -> Option<(Peer, pb::Handshake)> {
+        let Identity { me, uniqueness, .. } = &self.0.identity;
+        if uniqueness.as_ref().is_some_and(|mine| remote.identity == Some(mine.identity)) {
+            return Some((me.clone(), self.handshake(peer.id, 0)));
+        }
+        let rival = |link: &PeerLink| link.possible_rival(peer, remote);
+        let rivals: Vec<_> = self.links().values().filter_map(rival).collect();
+        for rival in rivals {
+            // An open link may be stale, because a machine that loses power closes no connection.
+            if let Some(theirs) = self.probe(&rival, PROBE_TIMEOUT).await
+                && theirs.incarnation != remote.incarnation
+                && (rival.id == peer.id || theirs.identity == remote.identity)
+            {
+                return Some((rival, theirs));
             }
-            let may_be_other_process = |link: &&PeerLink| {
-                link.incarnation != Some(remote.incarnation)
-                    && (link.is_open() || link.peer.address != remote.address)
-            };
-            links
-                .get(&NodeId(remote.node))
-                .filter(may_be_other_process)
-                .map(|link| link.peer.clone())
-        };
-        // An open link may be stale, because a machine that loses power closes no connection.
-        if let Some(earlier) = earlier
-            && let Some(incarnation) = self.probe(&earlier, PROBE_TIMEOUT).await
-            && incarnation != remote.incarnation
-        {
-            return reject(OTHER_IDENTITY, &earlier);
         }
-        Ok(())
+        None
     }
 
     /// Finds out whether a peer has timed out only because it is far away. The monitor needs an
@@ -127,17 +145,23 @@ impl Links {
         }
     }
 
-    /// Returns the incarnation of the process at this peer's address, without opening a link.
-    async fn probe(&self, peer: &Peer, limit: Duration) -> Option<u64> {
-        let probe = pb::Handshake { is_probe: true, ..self.handshake(peer.id, 0) };
-        let exchange = async {
-            let channel = self.connect_to(peer, limit).await?;
-            call(channel, peer, &probe, Box::pin(tokio_stream::empty()), limit).await
-        };
-        let (remote, _) = timeout(limit, exchange).await.ok()?.ok()?;
+    /// Returns the handshake of the process at this peer's address, without opening a link.
+    async fn probe(&self, peer: &Peer, limit: Duration) -> Option<pb::Handshake> {
+        let remote = timeout(limit, self.call_probe(peer, None, limit)).await.ok()?.ok()?;
         // After a move, the old address may belong to another cluster's node with the same id.
         self.0.hooks.check_details(peer, &remote.details).await.ok()?;
-        Some(remote.incarnation)
+        Some(remote)
+    }
+
+    pub(super) async fn call_probe(
+        &self,
+        peer: &Peer,
+        warning: Option<pb::TwinWarning>,
+        limit: Duration,
+    ) -> Result<pb::Handshake, DialError> {
+        let probe = pb::Handshake { is_probe: true, warning, ..self.handshake(peer.id, 0) };
+        let channel = self.connect_to(peer, limit).await?;
+        Ok(call(channel, peer, &probe, Box::pin(tokio_stream::empty()), limit).await?.0)
     }
 
     /// Logs a rejection once, although the other node retries.
@@ -151,4 +175,13 @@ impl Links {
             warn!(from = remote.name, address = remote.address, reason, "rejected another node");
         }
     }
+}
+
+fn conflict(peer: &Peer, known: &Peer) -> Status {
+    let message = format!(
+        "{} at {} claims to be the same node as {} at {}; give each node its own name, id and \
+         directory, and use the same list on all nodes",
+        peer.name, peer.address, known.name, known.address
+    );
+    rejection(OTHER_IDENTITY, message)
 }

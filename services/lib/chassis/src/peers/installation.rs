@@ -117,6 +117,7 @@ fn may_be_same_address(one: &str, other: &str) -> bool {
 mod tests {
     use super::*;
     use crate::peers::Peer;
+    use crate::peers::tests::identity;
 
     struct Node {
         id: NodeId,
@@ -131,7 +132,7 @@ mod tests {
         });
         let me = peers.next().unwrap();
         let seeds = Some(peers.collect());
-        let identity = Identity { system: "test", version: 1, cluster: "a".into(), me, seeds };
+        let identity = Identity { me, seeds, ..identity(0, "") };
         Node { id: identity.me.id, installation: Installation::new(&identity) }
     }
 

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::ensemble::peers::v1::frame::Content;
-use proto::ensemble::peers::v1::{Frame, Stop};
+use proto::ensemble::peers::v1::{Frame, Handshake, Stop};
 use protocol::NodeId;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
 use super::Peer;
+use super::handshake::PROBE_TIMEOUT;
 use super::liveness::Liveness;
 use crate::client::Backoff;
 use crate::peers::queue::{Outgoing, Queue};
@@ -45,6 +46,14 @@ enum State {
     Open(Instant),
 }
 
+/// The process that has passed a link's latest handshake.
+#[derive(Debug)]
+pub(super) struct Process {
+    pub(super) peer: Peer,
+    pub(super) incarnation: u64,
+    pub(super) identity: Option<u64>,
+}
+
 #[derive(Debug)]
 pub(super) struct PeerLink {
     pub(super) peer: Peer,
@@ -59,8 +68,9 @@ pub(super) struct PeerLink {
     stream: StreamId,
     /// The epoch of the other node on that stream. It changes when messages may have been lost.
     epoch: u64,
-    /// The incarnation of the other process. `None` before the first stream.
-    pub(super) incarnation: Option<u64>,
+    pub(super) process: Option<Process>,
+    /// When the latest answered ping was sent, on the monitor's clock.
+    pub(super) answered_ping: Option<Duration>,
     /// How many of this node's connection attempts have failed.
     pub(super) failures: usize,
     /// How long it has taken to reach a distant peer. The next attempt gets this much more time.
@@ -97,7 +107,8 @@ impl PeerLink {
             is_dialing: false,
             state: State::Closed,
             epoch: 0,
-            incarnation: None,
+            process: None,
+            answered_ping: None,
             failures: 0,
             dial_time: Duration::ZERO,
             measuring: Arc::default(),
@@ -121,6 +132,31 @@ impl PeerLink {
 
     pub(super) fn is_open(&self) -> bool {
         matches!(self.state, State::Open(_))
+    }
+
+    /// False after a pause of this node that was long enough for a copy to take its place.
+    pub(super) fn is_responsive(&self, now: Duration) -> bool {
+        self.is_open() && self.answered_ping.is_some_and(|at| now < at + PROBE_TIMEOUT)
+    }
+
+    pub(super) fn has_identity(&self, identity: Option<u64>) -> bool {
+        identity.is_some() && self.process.as_ref().is_some_and(|known| known.identity == identity)
+    }
+
+    /// Where another process with this peer's id or identity may be running.
+    pub(super) fn possible_rival(&self, peer: &Peer, remote: &Handshake) -> Option<Peer> {
+        let known = self.process.as_ref().map_or(&self.peer, |process| &process.peer);
+        let is_rival = (known.id == peer.id || self.has_identity(remote.identity))
+            && self.process.as_ref().is_none_or(|known| known.incarnation != remote.incarnation)
+            && (self.is_open() || known.address != peer.address);
+        is_rival.then(|| known.clone())
+    }
+
+    /// Closes the stream, and ignores whatever still arrives in it.
+    pub(super) fn forget_process(&mut self) {
+        self.process = None;
+        std::mem::take(&mut self.is_replaced).store(true, Ordering::Relaxed);
+        self.close();
     }
 
     /// Queues a message. Returns false if the queue is full.

@@ -11,9 +11,9 @@ use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tracing::{debug, warn};
 
-use super::delayed::{Delayed, Lane};
+use super::delayed::Delayed;
 use super::link::{PeerLink, StreamId};
-use super::{Incoming, Links, MESSAGE_LIMIT, OpenStream};
+use super::{Incoming, Links, MESSAGE_LIMIT};
 use crate::client::channel::reason;
 use crate::driver::faults::Delivery;
 use crate::driver::traces::Cause;
@@ -22,13 +22,14 @@ use crate::telemetry::reachability::LOST_PERIOD;
 impl Links {
     /// Delivers messages until the link closes or breaks.
     pub(super) async fn read(&self, from: NodeId, stream: StreamId, frames: Incoming) {
-        let _open = OpenStream::new(&self.0.streams);
+        let _open = self.0.streams.subscribe();
         let link =
             |link: &PeerLink| (link.peer.name.clone(), link.used.clone(), link.is_replaced.clone());
         let Some((name, used, is_replaced)) = self.links().get(&from).map(link) else { return };
         debug!(peer = name, "linked");
         let traffic = self.0.chassis.traffic.to(&name);
-        let mut frames = Delayed::new(frames, &self.0.chassis.faults, Lane::IncomingData);
+        let mut frames = Delayed::data(frames, &self.0.chassis.faults);
+        frames.size = |frame| frame.as_ref().map_or(0, prost::Message::encoded_len);
         let mut earlier_pieces = Vec::new();
         let mut is_peer_stopping = false;
         let result = loop {

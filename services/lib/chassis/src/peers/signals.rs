@@ -17,7 +17,8 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::delayed::{Delayed, Lane};
+use super::delayed::Delayed;
+use super::link::PeerLink;
 use super::{DialError, HANDSHAKE_TIMEOUT, Incoming, Links, Peer, call};
 use crate::base::clock;
 use crate::driver::faults::Delivery;
@@ -95,9 +96,7 @@ impl Links {
     /// Keeps the signal stream of a link open, until this future is dropped.
     pub(super) async fn dial_signals(&self, peer: &Peer, margin: Duration) {
         loop {
-            if let Err(DialError::Unreachable(reason) | DialError::Rejected { reason, .. }) =
-                self.exchange_signals(peer, margin).await
-            {
+            if let Err(DialError { reason, .. }) = self.exchange_signals(peer, margin).await {
                 tracing::debug!(to = peer.name, reason, "cannot open a signal stream");
             }
             sleep(RETRY_DELAY).await;
@@ -120,11 +119,9 @@ impl Links {
         incoming: Incoming,
     ) -> Result<Delayed<ReceiverStream<Frame>>, Status> {
         let from = NodeId(remote.node);
-        let is_linked = self
-            .links()
-            .get(&from)
-            .is_some_and(|link| link.is_open() && link.incarnation == Some(remote.incarnation));
-        if !is_linked {
+        let incarnation = |link: &PeerLink| Some(link.process.as_ref()?.incarnation);
+        let linked = self.links().get(&from).filter(|link| link.is_open()).and_then(incarnation);
+        if linked != Some(remote.incarnation) {
             return Err(Status::unavailable("open a link before its signal stream"));
         }
         let (sender, outgoing) = self.signal_queue();
@@ -135,7 +132,7 @@ impl Links {
 
     fn signal_queue(&self) -> (mpsc::Sender<Frame>, Delayed<ReceiverStream<Frame>>) {
         let (sender, receiver) = mpsc::channel(QUEUE_LIMIT);
-        (sender, Delayed::new(ReceiverStream::new(receiver), &self.0.chassis.faults, Lane::Signals))
+        (sender, Delayed::signals(ReceiverStream::new(receiver), &self.0.chassis.faults))
     }
 
     /// The link owns `sender`, so that the stream ends when the link closes.
@@ -145,7 +142,7 @@ impl Links {
             None => return,
         }
         self.update_monitor(|monitor, now| monitor.ping(now, from));
-        let mut frames = Delayed::new(incoming, &self.0.chassis.faults, Lane::Signals);
+        let mut frames = Delayed::signals(incoming, &self.0.chassis.faults);
         while let Some(Ok(frame)) = frames.next().await {
             let delivery = self.0.chassis.faults.signal_delivery(from);
             self.deliver(delivery, move |links| links.on_signal(from, frame));
@@ -172,6 +169,7 @@ impl Links {
         if let Some(link) = self.links().get_mut(&from).filter(|link| link.is_open()) {
             link.confirm(frame.confirmed_us);
             if let Some(Signal::Pong(sent_at)) = signal {
+                link.answered_ping = Some(sent_at);
                 self.report_reachable(link, self.0.monitor.now().saturating_sub(sent_at));
             }
         }

@@ -1,10 +1,10 @@
 use std::fmt::Debug;
-use std::marker::PhantomData;
 
-use protocol::{Input, Outbox, Protocol};
+use protocol::{Input, Protocol};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use testing::process::free_address;
+use testing::wait::until_ok;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tonic::transport::Server;
@@ -12,30 +12,13 @@ use tonic::transport::server::TcpIncoming;
 
 use super::*;
 use crate::client::channel::Connector;
-use crate::driver::inbox::{Inbox, InboxReceiver, Item};
-
-/// A protocol that never runs: the tests read its inbox.
-#[derive(Debug)]
-struct Stub<M>(PhantomData<M>);
+use crate::driver::inbox::{Inbox, InboxReceiver, Item, Stub};
 
 #[derive(Clone, Debug, PartialEq)]
 enum Event<M> {
     Message(u64, M),
     Unreachable(u64),
     WrongNode(u64),
-}
-
-impl<M: Clone + Debug + Send + 'static> Protocol for Stub<M> {
-    type Message = M;
-    type Timer = ();
-    type Request = u64;
-    type Notification = ();
-    type Record = ();
-    type View = ();
-
-    fn step(&mut self, _: Duration, _: Input<Self>, _: &mut Outbox<Self>) {}
-
-    fn view(&self) {}
 }
 
 /// Rejects node 9.
@@ -50,7 +33,8 @@ impl<M: Clone + Debug + Send + 'static> Hooks for TestHooks<Stub<M>> {
         }
     }
 
-    async fn on_wrong_node(&self, peer: &Peer) {
+    async fn on_rejected(&self, peer: &Peer, code: &str, _: &str) {
+        assert_eq!(code, OTHER_NODE);
         self.0.put(Input::Request(peer.id.0)).await;
     }
 }
@@ -74,8 +58,9 @@ fn peer(id: u64, address: &str) -> Peer {
     Peer { id: NodeId(id), name: format!("l{id}"), address: address.into() }
 }
 
-fn identity(id: u64, address: &str) -> Identity {
-    Identity { system: "test", version: 1, cluster: "a".into(), me: peer(id, address), seeds: None }
+pub(super) fn identity(id: u64, address: &str) -> Identity {
+    let me = peer(id, address);
+    Identity { system: "test", version: 1, cluster: "a".into(), me, seeds: None, uniqueness: None }
 }
 
 fn new_links(
@@ -135,11 +120,9 @@ impl<M: Clone + Debug + Send + Serialize + DeserializeOwned + 'static> Node<M> {
         }
     }
 
-    /// Waits until this node has exactly one open stream.
-    async fn wait_for_one_stream(&self) {
-        let mut streams = self.peers.0.streams.subscribe();
-        let one = streams.wait_for(|streams| streams.open == 1);
-        timeout(Duration::from_secs(60), one).await.expect("in time").unwrap();
+    async fn wait_for_streams(&self, count: usize) {
+        let open = || self.peers.0.streams.receiver_count();
+        until_ok(async || (open() == count).then_some(()).ok_or(open())).await;
     }
 }
 
@@ -213,8 +196,7 @@ async fn simultaneous_links_become_one_without_loss() {
         // Both close, so that both open a new link with the next message.
         for node in [&one, &other] {
             node.peers.links().values_mut().for_each(PeerLink::close);
-            let mut streams = node.peers.0.streams.subscribe();
-            streams.wait_for(|streams| streams.open == 0).await.unwrap();
+            node.wait_for_streams(0).await;
         }
         for number in 1..=100 {
             one.send(2, &number);
@@ -224,8 +206,8 @@ async fn simultaneous_links_become_one_without_loss() {
             assert_eq!(one.next().await, Event::Message(2, number));
             assert_eq!(other.next().await, Event::Message(1, number));
         }
-        one.wait_for_one_stream().await;
-        other.wait_for_one_stream().await;
+        one.wait_for_streams(1).await;
+        other.wait_for_streams(1).await;
     }
 }
 
@@ -290,19 +272,25 @@ async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
 }
 
 #[tokio::test]
-async fn member_is_not_stopped_by_a_node_that_knows_another_with_its_id() {
-    let (mut member, _) = pair(&0, &0).await;
-    let (duplicate, _) = pair(&0, &0).await;
-    let mut third: Node<i32> = Node::start(identity(3, &free_address()));
-    for node in [&duplicate, &member] {
-        node.peers.add(third.peers.0.identity.me.clone());
+async fn warning_stops_a_node_unless_it_is_late_or_the_twin_disproves_it() {
+    let start = |id, identity_on_disk| {
+        let uniqueness = Some(Uniqueness { identity: identity_on_disk, directory: None });
+        Node::<i32>::start(Identity { uniqueness, ..identity(id, &free_address()) })
+    };
+    let [older, node, younger, stranger] = [start(1, 7), start(2, 7), start(3, 7), start(4, 8)];
+    let mine = node.peers.0.incarnation;
+    for (incarnation, twin, stops) in [
+        (!mine, &older, false),
+        (mine, &stranger, false),
+        (mine, &younger, false),
+        (mine, &older, true),
+    ] {
+        let Peer { id, address, .. } = twin.peers.0.identity.me.clone();
+        Links::clone(&node.peers)
+            .on_warning(pb::TwinWarning { incarnation, node: id.0, address })
+            .await;
+        assert_eq!(node.peers.verdict().is_some(), stops, "{id}");
     }
-    duplicate.send(3, &1);
-    assert_eq!(third.next().await, Event::Message(1, 1));
-    member.send(3, &2);
-    while member.next().await != Event::Unreachable(3) {}
-    assert!(member.peers.0.rejected.borrow().is_some());
-    assert!(timeout(2 * REJECTION_GRACE, member.peers.rejected()).await.is_err());
 }
 
 #[tokio::test]
@@ -389,7 +377,7 @@ async fn unknown_peers_are_rejected_with_the_reason() {
     one.peers.add(peer(4, "127.0.0.1:4"));
     for (reason, change) in [
         // The name of a node that is only known from the settings.
-        ("OTHER_MEMBERS", (|node| node.me.name = "l4".into()) as fn(&mut Identity)),
+        (OTHER_IDENTITY, (|node| node.me.name = "l4".into()) as fn(&mut Identity)),
         ("OTHER_SYSTEM", |node| node.system = "chat"),
         ("OTHER_VERSION", |node| node.version = 2),
         ("OTHER_CLUSTER", |node| node.cluster = "b".into()),
@@ -406,21 +394,6 @@ async fn unknown_peers_are_rejected_with_the_reason() {
     }
     let status = rejection_of(&one, true, |_| ()).await;
     assert!(status.message().contains("only l3 runs in textbook mode"), "{status}");
-}
-
-#[tokio::test]
-async fn new_node_with_a_duplicate_name_is_rejected() {
-    let (one, other) = pair(&0, &0).await;
-    let address = free_address();
-    let duplicate: Node<i32> = Node::start(identity(2, &address));
-    duplicate.peers.add(one.peers.0.identity.me.clone());
-    duplicate.send(1, &1);
-    let reason =
-        timeout(Duration::from_secs(60), duplicate.peers.rejected()).await.expect("in time");
-    let reason = reason.to_string();
-    for part in ["l2", &address, &other.peers.0.identity.me.address] {
-        assert!(reason.contains(part), "{reason}");
-    }
 }
 
 #[tokio::test]

@@ -37,17 +37,7 @@ impl<P> Deref for Peers<P> {
 
 impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
     /// Creates the links of a node, which deliver to this inbox. They close at shutdown.
-    pub fn new(chassis: &Chassis, identity: Identity, inbox: Inbox<P>) -> Self {
-        Self::with_hooks(chassis, identity, inbox, ())
-    }
-
-    /// Like [`Self::new`], with hooks.
-    pub fn with_hooks(
-        chassis: &Chassis,
-        identity: Identity,
-        inbox: Inbox<P>,
-        hooks: impl Hooks,
-    ) -> Self {
+    pub fn new(chassis: &Chassis, identity: Identity, inbox: Inbox<P>, hooks: impl Hooks) -> Self {
         let links = Links::new(chassis, identity, Box::new(inbox.clone()), Box::new(hooks));
         if !chassis.common.textbook {
             inbox.monitor.get_or_init(|| links.0.monitor.clone());

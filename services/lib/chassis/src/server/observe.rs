@@ -94,6 +94,7 @@ impl ObserveService for Observer {
             role: self.chassis.role.to_owned(),
             node: self.node.clone(),
             is_started_by_hand: matches!(advice::runtime(), Runtime::ByHand { .. }),
+            twins: Some(self.chassis.waiting.twins.borrow().clone()),
         }))
     }
 }

@@ -199,7 +199,7 @@ async fn second_node_with_the_same_id_is_rejected() {
     let cluster = RaftCluster::start(3, &[]).await;
     let other = cluster.nodes.directory().join("other").display().to_string();
     let variables = [("RAFT_DIRECTORY", &*other), ("ENSEMBLE_LISTEN", "127.0.0.1:0")];
-    assert_waits(cluster.nodes.spawn(1, &variables), "claims to be node 1").await;
+    assert_waits(cluster.nodes.spawn(1, &variables), "claims to be the same node").await;
 }
 
 #[tokio::test]

@@ -1,12 +1,12 @@
 //! Lost disks, old copies of a disk and new addresses never produce a second history.
 
 use std::cmp::Ordering;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, MemberListRequest};
 use raft::client::{Client, members};
+use testing::cluster::copy_directory;
 use testing::commands::Shell;
 use testing::wait::{until, until_logged, until_ok};
 
@@ -91,13 +91,6 @@ async fn wiped_later_members_complete_no_majority() {
     assert_has_the_key(&cluster, 1).await;
 }
 
-fn copy_files(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for file in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
-    }
-}
-
 #[tokio::test]
 async fn follower_with_an_older_copy_of_its_directory_catches_up() {
     let mut cluster = RaftCluster::start(3, &[]).await;
@@ -107,7 +100,7 @@ async fn follower_with_an_older_copy_of_its_directory_catches_up() {
     let (_, follower) = cluster.leader_and_follower().await;
     let copy = cluster.nodes.directory().join("copy");
     cluster.nodes.kill(follower);
-    copy_files(&cluster.directory(follower), &copy);
+    copy_directory(&cluster.directory(follower), &copy);
     cluster.run(follower);
     for _ in 0..20 {
         session.send(put("k", "new")).await.unwrap();
@@ -201,7 +194,7 @@ async fn nodes_of_two_stores_fail_the_check_and_reject_each_other() {
     .await;
 
     other.nodes.kill_all();
-    copy_files(&other.directory(2), &cluster.directory(2));
+    copy_directory(&other.directory(2), &cluster.directory(2));
     cluster.run(2);
     cluster.status(2).await;
     cluster.client().send(members::add(2, cluster.nodes.address(2), false)).await.unwrap();
@@ -248,4 +241,22 @@ async fn client_host_changes_only_the_addresses_for_clients() {
     let (_, port) = cluster.nodes.address(1).rsplit_once(':').unwrap();
     assert_eq!(list.members[0].client_ur_ls, [format!("http://gateway.example:{port}")]);
     assert_eq!(list.members[0].peer_ur_ls, [format!("http://{}", cluster.nodes.address(1))]);
+}
+
+#[tokio::test]
+async fn copy_that_claims_the_address_of_a_running_member_stops() {
+    let mut cluster = grown(3, 3).await;
+    cluster.nodes.kill(3);
+    let copy = cluster.directory(4);
+    copy_directory(&cluster.directory(3), &copy);
+    let address = cluster.nodes.address(4);
+    let variables = [("RAFT_DIRECTORY", copy.to_str().unwrap()), ("ENSEMBLE_LISTEN", address)];
+    let twin = cluster.nodes.spawn(3, &variables);
+    until(&twin, async || cluster.is_ready(4).await.then_some(())).await;
+    cluster.run(3);
+    until_logged(&twin, "has stopped voting and serving").await;
+    until(&twin, async || (!cluster.is_ready(4).await).then_some(())).await;
+    until(&cluster.nodes[3], async || cluster.is_ready(3).await.then_some(())).await;
+    let shell = Shell::new(raft_tools::SYSTEM.commands, &cluster.nodes.addresses(1..=4));
+    shell.fail("check", 3).await;
 }
