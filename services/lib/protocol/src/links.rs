@@ -32,8 +32,6 @@ pub const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with more links than this pings each of them less often.
 const PINGS_PER_INTERVAL: usize = 16;
-/// A round trip is out of date after this many pings without a pong.
-const STALE_PINGS: u32 = 20;
 /// The time between two [`Output::Transferring`] about one peer.
 const HINT_INTERVAL: Duration = Duration::from_millis(20);
 /// The default timeouts already allow for this round trip.
@@ -343,7 +341,7 @@ impl LinkMonitor {
             |(peer, link): &(NodeId, &Estimator)| link.responds() && !self.slow.contains_key(peer);
         let can_spare_slow = self.peers_needed() <= self.member_links().filter(is_usable).count();
         let slow = self.slow.keys().copied().filter(|node| can_spare_slow && *node != self.me);
-        let recent = self.links.iter().filter(|(_, link)| link.missed_pings() < STALE_PINGS);
+        let recent = self.links.iter().filter(|(_, link)| !link.is_stale(now));
         let round_trip = |(peer, link): (&NodeId, &Estimator)| Some((*peer, link.round_trip()?));
         self.report = LinkReport {
             margin: self.margin(),

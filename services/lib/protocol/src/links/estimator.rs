@@ -19,6 +19,8 @@ const SAMPLES: usize = 3;
 /// A peer is silent after this many pings without a pong. Counting pings rather than time keeps a
 /// node that was paused from blaming its peers.
 const MISSED_LIMIT: u32 = 4;
+/// A silent peer's round trip is out of date after this long.
+const STALE_AFTER: Duration = Duration::from_secs(10);
 /// More lapses make no difference, so that no node stands out when all links are bad.
 const LAPSES_LIMIT: u32 = 4;
 /// The default timeouts already allow for a shorter wait in a queue.
@@ -88,6 +90,12 @@ impl Estimator {
 
     pub(super) fn missed_pings(&self) -> u32 {
         self.missed_pings
+    }
+
+    /// This goes by the clock, because a node that is stopped most of the time sends few pings.
+    pub(super) fn is_stale(&self, now: Duration) -> bool {
+        let is_old = |(at, _): &(Duration, Duration)| *at + STALE_AFTER < now;
+        MISSED_LIMIT <= self.missed_pings && self.samples.back().is_some_and(is_old)
     }
 
     pub(super) fn responds(&self) -> bool {

@@ -146,6 +146,18 @@ fn node_that_keeps_stopping_is_slow_even_if_its_pongs_are_lost() {
 }
 
 #[test]
+fn silent_peer_is_left_out_of_the_report_but_not_because_of_one_pause() {
+    let mut node = Node::new(1, Duration::ZERO);
+    node.run(2, &[NEAR]);
+    let is_reported = [(); 5].map(|()| {
+        node.now += ms(20_000);
+        node.monitor.on_tick(node.now);
+        !node.monitor.report().round_trips.is_empty()
+    });
+    assert_eq!(is_reported, [true, true, true, false, false]);
+}
+
+#[test]
 fn extra_margin_keeps_a_distant_peer() {
     assert_eq!(Node::new(2, ms(500)).run(20, &[NEAR, FAR]), (500, vec![]));
 }
