@@ -9,7 +9,6 @@ use std::{fs, thread};
 
 use chassis::client::AnyNode;
 use chassis::client::channel::Connector;
-use chassis::client::health::{READINESS, Status, check};
 use pipeline::client::Client;
 use pipeline::{Member, Square, State};
 use proto::ensemble::pipeline::v1::WatchRequest;
@@ -20,6 +19,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use testing::cluster::Cluster;
 use testing::collector::{Collector, ReceivedSpan, hops};
 use testing::commands::Shell;
+use testing::health::{READINESS, Status, check};
 use testing::http::{served_requests, until_reported};
 use testing::process::{Process, Signal, command, free_address};
 use testing::wait::{DEADLINE, until, until_logged};

@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
-use chassis::client::health::{READINESS, Status, check};
 use rustix::process::Signal;
 use testing::cluster::Cluster;
 use testing::commands::Shell;
+use testing::health::{READINESS, Status, check};
 use testing::process::{Process, command, free_address};
 use testing::wait::{DEADLINE, until, until_logged};
 use tokenring::client::{Client, LockError, LockOptions};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use chassis::client::health::{self, Status};
 use chord::client::Error;
 use proto::ensemble::chord::v1 as pb;
 use rustix::process::Signal;
 use testing::commands::Shell;
+use testing::health::{self, Status};
 use testing::process::free_address;
 use testing::wait::{until_logged, until_ok};
 

@@ -62,7 +62,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::stream::once;
@@ -600,16 +599,9 @@ impl From<Status> for DialError {
     }
 }
 
-/// Wraps frames in requests. A closure would keep the compiler from proving that a call is `Send`.
-struct Requests(Frames);
-
-impl Stream for Requests {
-    type Item = pb::LinkRequest;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let frame = ready!(self.0.as_mut().poll_next(context));
-        Poll::Ready(frame.map(|frame| pb::LinkRequest { frame: Some(frame) }))
-    }
+/// Within [`call`], this closure would keep the compiler from proving that the future is `Send`.
+fn requests(frames: Frames) -> impl Stream<Item = pb::LinkRequest> + Send + 'static {
+    frames.map(|frame| pb::LinkRequest { frame: Some(frame) })
 }
 
 /// Opens a stream in which to send `outgoing`. Returns the peer's handshake and its frames.
@@ -620,7 +612,7 @@ async fn call(
     outgoing: Frames,
     margin: Duration,
 ) -> Result<(pb::Handshake, Incoming), DialError> {
-    let mut request = Request::new(Requests(outgoing));
+    let mut request = Request::new(requests(outgoing));
     attach_handshake(request.metadata_mut(), handshake);
     let mut client = PeerServiceClient::new(channel).max_decoding_message_size(FRAME_LIMIT);
     let limit = HANDSHAKE_TIMEOUT + margin;

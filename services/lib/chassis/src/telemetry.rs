@@ -16,7 +16,6 @@
 //! - `requests.rs`: the span and the duration of each request that a process serves.
 //! - `resource.rs`: the attributes that identify this process to a backend.
 //! - `sampling.rs`: chooses the requests that start a trace.
-//! - `sent_request.rs`: the CLIENT span of a request over a protocol other than gRPC.
 //! - `traffic.rs`: the messages and bytes exchanged with each peer, and with all clients.
 //! - `view_metrics.rs`: derives metrics from a protocol's view.
 
@@ -35,7 +34,6 @@ pub(crate) mod reachability;
 mod requests;
 mod resource;
 pub(crate) mod sampling;
-mod sent_request;
 pub(crate) mod traffic;
 mod view_metrics;
 
@@ -64,13 +62,13 @@ pub use self::reachability::{PeerStatus, Reachability, read_instance, write_inst
 pub use self::requests::{Requests, ServedRequest};
 pub use self::sampling::RequestRate;
 use self::sampling::{Caller, Sampler};
-pub use self::sent_request::{SentRequest, split_context};
 pub use self::view_metrics::{Metric, view_metrics};
 pub use crate::base::names;
 use crate::base::settings::{CommonSettings, Environment};
 use crate::base::span;
 pub use crate::base::span::{Span, start_trace};
 use crate::client::channel::{Connector, needs_tls};
+pub use crate::client::sent_request::{SentRequest, split_context};
 
 /// Returns the counter of messages that were dropped on the way to a peer.
 pub fn lost_messages(meter: &Meter) -> Counter<u64> {
@@ -153,18 +151,15 @@ impl Telemetry {
 
     /// Exports the numbers of a view, such as `ensemble_view{field="requests"}`.
     pub(crate) fn export_view(&self, view: Arc<dyn Fn() -> Option<Value> + Send + Sync>) {
-        self.meter()
-            .f64_observable_gauge(names::VIEW)
-            .with_description("The numbers that a process shows to observers, by field.")
-            .with_callback(move |gauge| {
-                let view = view().unwrap_or_default();
-                for (field, value) in view.as_object().into_iter().flatten() {
-                    if let Some(number) = value.as_f64() {
-                        gauge.observe(number, &[KeyValue::new("field", field.clone())]);
-                    }
+        let description = "The numbers that a process shows to observers, by field.";
+        observe(&self.meter(), names::VIEW, description, move |gauge| {
+            let view = view().unwrap_or_default();
+            for (field, value) in view.as_object().into_iter().flatten() {
+                if let Some(number) = value.as_f64() {
+                    gauge.observe(number, &[KeyValue::new("field", field.clone())]);
                 }
-            })
-            .build();
+            }
+        });
     }
 
     pub(crate) fn prometheus_text(&self) -> anyhow::Result<String> {

@@ -6,6 +6,7 @@
 //! - [`cluster`] runs a system's nodes as real processes.
 //! - [`collector`] receives traces.
 //! - [`commands`] runs a system's commands without a terminal.
+//! - [`health`] checks whether a process is serving.
 //! - [`peers`] sends a forged handshake to a node.
 //! - [`process`] starts a single process and finds free ports.
 //! - [`server`] provides servers with injected faults, for testing clients.
@@ -20,6 +21,7 @@ pub mod checks;
 pub mod cluster;
 pub mod collector;
 pub mod commands;
+pub mod health;
 pub mod http;
 pub mod peers;
 pub mod process;

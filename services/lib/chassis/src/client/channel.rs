@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 use tonic::transport::{self, Endpoint};
-use tower::Service;
+use tower::{Service, service_fn};
 
 use self::address::address_of;
 pub use self::address::{check_address, is_address, is_loopback, needs_tls};
@@ -40,6 +40,7 @@ pub use self::progress::Progress;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;
+use crate::client::sent_request::SentRequest;
 
 /// HTTP/2 flow control window of a stream, in bytes.
 const WINDOW: u32 = 1 << 20;
@@ -150,7 +151,26 @@ impl Connector {
     /// it contains all of HTTP/2, and the console contains a dozen clients.
     fn open(&self, endpoint: Endpoint) -> Connecting {
         let connector = self.clone();
-        Box::pin(async move { endpoint.connect_with_connector(connector).await })
+        let connect = service_fn(move |uri| connector.clone().connect_uri(uri));
+        Box::pin(async move { endpoint.connect_with_connector(connect).await })
+    }
+
+    async fn connect_uri(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = uri.port_u16().unwrap_or(80);
+        let stream = self.connect_tcp(host, port).await?;
+        let Some(tls) = &self.tls else { return Ok(boxed(stream)) };
+        let address = uri.authority().map_or("", Authority::as_str);
+        let name = self.names.lock().expect("not poisoned").get(address).cloned();
+        let name = ServerName::try_from(name.unwrap_or_else(|| host.to_owned()));
+        let name = name.map_err(io::Error::other)?;
+        match TlsConnector::from(tls.client()).connect(name, stream).await {
+            Ok(stream) => Ok(boxed(stream)),
+            Err(error) if tls.optional && lacks_tls(&error) => {
+                Ok(boxed(self.connect_tcp(host, port).await?))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Resolves the name for each connection, because its addresses may change.
@@ -183,8 +203,9 @@ impl Connector {
         );
         let connect_timeout = deadline.min(LAZY_CONNECT_TIMEOUT);
         let endpoint = endpoint(address)?.connect_timeout(connect_timeout).timeout(deadline);
-        let transport = endpoint.connect_with_connector_lazy(Self { tls, ..self.clone() });
-        Ok(Channel::new(transport, address))
+        let connector = Self { tls, ..self.clone() };
+        let connect = service_fn(move |uri| connector.clone().connect_uri(uri));
+        Ok(Channel::new(endpoint.connect_with_connector_lazy(connect), address))
     }
 }
 
@@ -227,9 +248,10 @@ impl Channel {
             inject_context(&parent, request.headers_mut());
             return Box::pin(self.transport.call(request));
         }
-        let span = client_span::start(&parent, request.uri().path(), &self.address);
-        inject_context(&span, request.headers_mut());
-        Box::pin(client_span::follow(span, self.address.clone(), self.transport.call(request)))
+        let method = request.uri().path().trim_start_matches('/').to_owned();
+        let sent = SentRequest::to(&self.address, "grpc", method);
+        inject_context(sent.span(), request.headers_mut());
+        Box::pin(client_span::follow(sent, self.transport.call(request)))
     }
 
     pub(crate) fn into_inner(self) -> transport::Channel {
@@ -257,37 +279,6 @@ impl Service<http::Request<Body>> for Channel {
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Box<dyn Stream>>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let connector = self.clone();
-        Box::pin(async move {
-            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-            let port = uri.port_u16().unwrap_or(80);
-            let stream = connector.connect_tcp(host, port).await?;
-            let Some(tls) = &connector.tls else { return Ok(boxed(stream)) };
-            let address = uri.authority().map_or("", Authority::as_str);
-            let name = connector.names.lock().expect("not poisoned").get(address).cloned();
-            let name = ServerName::try_from(name.unwrap_or_else(|| host.to_owned()));
-            let name = name.map_err(io::Error::other)?;
-            match TlsConnector::from(tls.client()).connect(name, stream).await {
-                Ok(stream) => Ok(boxed(stream)),
-                Err(error) if tls.optional && lacks_tls(&error) => {
-                    Ok(boxed(connector.connect_tcp(host, port).await?))
-                }
-                Err(error) => Err(error),
-            }
-        })
-    }
-}
 
 /// Fails unless the server belongs to this user or to root.
 async fn check_user(stream: &TcpStream) -> io::Result<()> {

@@ -45,16 +45,6 @@ pub struct Report {
 ///
 /// The process cannot be reached before the deadline, returns an error, or does not have the
 /// service.
-pub async fn check(
-    address: SocketAddr,
-    tls_dir: Option<&Path>,
-    service: &str,
-    deadline: Duration,
-) -> anyhow::Result<Status> {
-    Ok(report(address, tls_dir, service, deadline).await?.status)
-}
-
-/// Like [`check`], with what the process waits for.
 pub async fn report(
     mut address: SocketAddr,
     tls_dir: Option<&Path>,

@@ -73,7 +73,7 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
     receiver: InboxReceiver<P>,
     faults: InjectedFaults,
 ) -> anyhow::Result<Infallible> {
-    let (requests, destinations) = receiver.telemetry.get().cloned().unzip();
+    let links = receiver.links.get();
     let driver = Driver {
         node,
         protocol,
@@ -86,8 +86,8 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
         delayed: BTreeMap::new(),
         writes: WriteQueue::default(),
         waiting_causes: VecDeque::new(),
-        traces: Traces::new(destinations),
-        peer_work: PeerWork::new(requests),
+        traces: Traces::new(links.map(|links| links.destinations.clone())),
+        peer_work: PeerWork::new(links.map(|links| links.requests.clone())),
         sequence: 0,
         trace: tracing::enabled!(target: "protocol", tracing::Level::TRACE),
     };
@@ -127,10 +127,8 @@ struct Driver<P: Protocol, H> {
 }
 
 impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
-    async fn run(
-        mut self,
-        InboxReceiver { items: mut inbox, monitor, .. }: InboxReceiver<P>,
-    ) -> anyhow::Result<Infallible> {
+    async fn run(mut self, receiver: InboxReceiver<P>) -> anyhow::Result<Infallible> {
+        let InboxReceiver { items: mut inbox, links } = receiver;
         let mut batch = Vec::with_capacity(BATCH_LIMIT);
         self.step(Input::Start, Vec::new());
         self.fire_timers();
@@ -158,7 +156,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 () = &mut wakeup, if next.is_some() && has_room => (),
             }
             self.faults.wait_until_resumed().await;
-            if let Some(monitor) = monitor.get() {
+            if let Some(monitor) = links.get().and_then(|links| links.monitor.as_ref()) {
                 monitor.lock().inform(&mut self.protocol);
             }
             if is_synced {

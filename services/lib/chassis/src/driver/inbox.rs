@@ -19,8 +19,13 @@ pub(crate) enum Item<P: Protocol> {
     View(oneshot::Sender<P::View>),
 }
 
-/// What the driver needs for its telemetry. The links set it, before the driver starts.
-pub(crate) type PeerTelemetry = Arc<OnceLock<(Requests, Arc<dyn Destinations>)>>;
+/// What the links give the driver, before it starts.
+pub(crate) struct LinkContext {
+    pub(crate) requests: Requests,
+    pub(crate) destinations: Arc<dyn Destinations>,
+    /// `None` in textbook mode.
+    pub(crate) monitor: Option<SharedMonitor>,
+}
 
 /// The monitor that the links feed, and whose reports the driver passes to the protocol.
 #[derive(Clone, Debug)]
@@ -48,18 +53,12 @@ impl SharedMonitor {
 /// Sends inputs to a protocol. Clones share one queue.
 pub struct Inbox<P: Protocol> {
     items: mpsc::Sender<Item<P>>,
-    pub(crate) telemetry: PeerTelemetry,
-    /// The links set it before the driver starts, except in textbook mode.
-    pub(crate) monitor: Arc<OnceLock<SharedMonitor>>,
+    pub(crate) links: Arc<OnceLock<LinkContext>>,
 }
 
 impl<P: Protocol> Clone for Inbox<P> {
     fn clone(&self) -> Self {
-        Self {
-            items: self.items.clone(),
-            telemetry: self.telemetry.clone(),
-            monitor: self.monitor.clone(),
-        }
+        Self { items: self.items.clone(), links: self.links.clone() }
     }
 }
 
@@ -67,10 +66,8 @@ impl<P: Protocol> Inbox<P> {
     /// Creates an inbox and its receiver, which [`drive()`](crate::drive()) reads.
     pub fn new() -> (Self, InboxReceiver<P>) {
         let (sender, receiver) = mpsc::channel(INBOX_LIMIT);
-        let monitor = Arc::new(OnceLock::new());
-        let telemetry = PeerTelemetry::default();
-        let inbox = Self { items: sender, telemetry: telemetry.clone(), monitor: monitor.clone() };
-        (inbox, InboxReceiver { items: receiver, telemetry, monitor })
+        let links = Arc::new(OnceLock::new());
+        (Self { items: sender, links: links.clone() }, InboxReceiver { items: receiver, links })
     }
 
     /// Adds an input, and waits while the inbox is full. Returns false if the protocol has ended.
@@ -100,8 +97,7 @@ impl<P: Protocol> Inbox<P> {
 /// The receiving end of an [`Inbox`].
 pub struct InboxReceiver<P: Protocol> {
     pub(crate) items: mpsc::Receiver<Item<P>>,
-    pub(crate) telemetry: PeerTelemetry,
-    pub(crate) monitor: Arc<OnceLock<SharedMonitor>>,
+    pub(crate) links: Arc<OnceLock<LinkContext>>,
 }
 
 /// A protocol that never runs: tests read its inbox.

@@ -143,50 +143,27 @@ where
     (one, other)
 }
 
-mod old {
-    use super::*;
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    pub(super) enum Message {
-        Hello(Hello),
-        Bye,
-    }
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    pub(super) struct Hello {
-        pub(super) name: String,
-    }
-}
-
-mod new {
-    use super::*;
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    pub(super) enum Message {
-        Wave { times: u32 },
-        Hello(Hello),
-        Bye,
-    }
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    pub(super) struct Hello {
-        #[serde(default)]
-        pub(super) colors: Vec<String>,
-        pub(super) name: String,
-    }
-}
-
 #[tokio::test]
 async fn nodes_of_two_versions_work_together() {
-    let (mut old, mut new) = pair(&old::Message::Bye, &new::Message::Bye).await;
-    let hello = new::Hello { colors: vec!["green".into()], name: "new".into() };
-    new.send(1, &new::Message::Wave { times: 3 });
-    new.send(1, &new::Message::Hello(hello));
-    let hello = old::Hello { name: "new".into() };
-    assert_eq!(old.next_message().await, (2, old::Message::Hello(hello)), "no wave");
-    old.send(2, &old::Message::Hello(old::Hello { name: "old".into() }));
-    let hello = new::Hello { colors: Vec::new(), name: "old".into() };
-    assert_eq!(new.next_message().await, (1, new::Message::Hello(hello)));
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum Old {
+        Hello { id: u32 },
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum New {
+        Wave,
+        Hello {
+            #[serde(default)]
+            age: u32,
+            id: u32,
+        },
+    }
+    let (mut old, mut new) = pair(&Old::Hello { id: 0 }, &New::Hello { age: 0, id: 0 }).await;
+    new.send(1, &New::Wave);
+    new.send(1, &New::Hello { age: 7, id: 2 });
+    assert_eq!(old.next_message().await, (2, Old::Hello { id: 2 }), "no wave");
+    old.send(2, &Old::Hello { id: 1 });
+    assert_eq!(new.next_message().await, (1, New::Hello { age: 0, id: 1 }));
 }
 
 #[tokio::test]

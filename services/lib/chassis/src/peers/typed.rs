@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Hooks, Identity, Links, codec};
 use crate::context::Chassis;
-use crate::driver::inbox::Inbox;
+use crate::driver::inbox::{Inbox, LinkContext};
 use crate::driver::traces::{Cause, HopSpans, SYSTEM};
 use crate::telemetry::Requests;
 
@@ -39,12 +39,11 @@ impl<P: Protocol<Message: Serialize + DeserializeOwned>> Peers<P> {
     /// Creates the links of a node, which deliver to this inbox. They close at shutdown.
     pub fn new(chassis: &Chassis, identity: Identity, inbox: Inbox<P>, hooks: impl Hooks) -> Self {
         let links = Links::new(chassis, identity, Box::new(inbox.clone()), Box::new(hooks));
-        if !chassis.common.textbook {
-            inbox.monitor.get_or_init(|| links.0.monitor.clone());
-            chassis.waiting.report_transfers(links.0.monitor.clone());
-        }
+        let monitor = Some(links.0.monitor.clone()).filter(|_| !chassis.common.textbook);
+        monitor.iter().for_each(|monitor| chassis.waiting.report_transfers(monitor.clone()));
         let requests = Requests::new(&chassis.telemetry, SYSTEM);
-        inbox.telemetry.get_or_init(|| (requests, Arc::new(Arc::downgrade(&links.0))));
+        let destinations = Arc::new(Arc::downgrade(&links.0));
+        inbox.links.get_or_init(|| LinkContext { requests, destinations, monitor });
         links.maintain();
         links.report_to_observers();
         Self::from_links(links)

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chassis::client::health;
 use tokio::net::TcpStream;
 
+use crate::health;
 use crate::process::{Process, Signal, free_port};
 use crate::wait::retry;
 

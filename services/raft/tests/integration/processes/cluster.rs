@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chassis::client::channel::{Channel, Connector};
-use chassis::client::health;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
 use raft::client::{Client, Options, members};
 use testing::cluster::Cluster;
+use testing::health;
 use testing::process::command;
 use testing::wait;
 

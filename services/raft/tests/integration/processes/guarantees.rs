@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
-use chassis::client::health::{self, Status};
 use chassis::client::inject::{Direction, Injection};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 use raft::client::{Client, Error, Options, Watch};
 use rustix::process::Signal;
+use testing::health::{self, Status};
 use testing::wait::{until, until_logged};
 
 use super::cluster::{LONG_ELECTION_TIMEOUTS, RaftCluster, TEST_TIMEOUT, get, get_stale, put};

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use chassis::Tls;
 use chassis::client::channel::Connector;
-use chassis::client::health;
 use chassis::client::inject::Injection;
 use proto::ensemble::peers::v1::peer_service_client::PeerServiceClient as LinkClient;
 use proto::ensemble::raft::v1 as pb;
@@ -13,6 +12,7 @@ use proto::ensemble::raft::v1::peer_service_client::PeerServiceClient;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use testing::health;
 use testing::http;
 use testing::process::free_address;
 use tonic::{Code, Status};

@@ -1,14 +1,16 @@
-//! The CLIENT span of a request over a protocol other than gRPC, and a way to carry its context in
-//! a line of text.
+//! The CLIENT span of a request, and a way to carry its context in a line of text.
 //!
-//! These protocols have no headers, so the caller decides whether to send the context. The caller
-//! may send it only to a server that is known to be one of ours.
+//! Protocols other than gRPC have no headers, so the caller decides whether to send the context.
+//! The caller may send it only to a server that is known to be one of ours.
 
+use std::borrow::Cow;
 use std::io;
 
+use opentelemetry::trace::SpanKind;
 use tokio::time::error::Elapsed;
 
-use super::{Span, SpanKind, names};
+use crate::base::names;
+use crate::base::span::Span;
 
 /// Separates a request from its context, as in `12 traceparent=00-…-01`.
 const CONTEXT_PREFIX: &str = " traceparent=";
@@ -19,17 +21,21 @@ const CONTEXT_PREFIX: &str = " traceparent=";
 pub struct SentRequest {
     span: Span,
     /// The server's name in the reason for a failure.
-    peer: String,
+    pub(super) peer: String,
 }
 
 impl SentRequest {
     /// Starts the span. `protocol` and `method` should be the names that the server uses too.
-    pub fn start(parent: &Span, protocol: &'static str, method: &'static str) -> Self {
+    pub fn start(
+        parent: &Span,
+        protocol: &'static str,
+        method: impl Into<Cow<'static, str>>,
+    ) -> Self {
         Self { span: parent.rpc_child(protocol, method, SpanKind::Client), peer: String::new() }
     }
 
     /// Starts a child of the current span, for a request to the server at `host:port`.
-    pub fn to(address: &str, protocol: &'static str, method: &'static str) -> Self {
+    pub fn to(address: &str, protocol: &'static str, method: impl Into<Cow<'static, str>>) -> Self {
         let mut request = Self::start(&Span::current(), protocol, method);
         if request.span.is_sampled() {
             request.span.set_server(address);
@@ -90,6 +96,11 @@ impl SentRequest {
         };
         self.fail(status, &reason);
         result
+    }
+
+    /// Leaves the outcome to whoever has a clone of the span.
+    pub(super) fn release(&mut self) {
+        self.span = Span::default();
     }
 
     fn record_failure(&mut self, status: &'static str, reason: &str) {
