@@ -18,8 +18,8 @@ use chassis::{
     time_left,
 };
 use overlay_protocol::{
-    Event, MAX_TIMEOUT, Message, Notification, Operation, Overlay, Part, Report, Request, Task,
-    Team, Teams, Topology, View,
+    Event, MAX_TIMEOUT, Message, Notification, Operation, Overlay, Part, Reason, Report, Request,
+    Task, Team, Teams, Topology, View,
 };
 use proto::compat;
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
@@ -44,6 +44,8 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CLIENT_ROUND_TRIP: Duration = Duration::from_millis(250);
 /// How long a rejection is delayed.
 const REJECTION_DELAY: Duration = Duration::from_millis(20);
+/// When to retry a request that has competed with other clients' uploads.
+const UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of delayed rejections. Any others are sent immediately.
 const DELAYED_REJECTIONS_LIMIT: usize = 1024;
 /// How long the neighbors may take to start before the missing ones are reported.
@@ -77,6 +79,8 @@ pub(crate) struct Calls {
     delayed_rejections: Semaphore,
     /// Limits concurrent work.
     workers: Semaphore,
+    /// Each call holds a clone until its payload has arrived.
+    uploads: Arc<()>,
 }
 
 impl Calls {
@@ -85,7 +89,18 @@ impl Calls {
             pending: PendingRequests::new(inbox, Request::Cancel),
             delayed_rejections: Semaphore::new(DELAYED_REJECTIONS_LIMIT),
             workers: Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)),
+            uploads: Arc::default(),
         }
+    }
+
+    /// Rejects a request that ran out of time while other payloads were arriving. They may have
+    /// filled the link, and the protocol doesn't know about them yet.
+    fn blame_uploads(&self, report: Report) -> Outcome {
+        let has_timed_out = report.missing.iter().any(|missing| missing.reason == Reason::TimedOut);
+        if has_timed_out && 1 < Arc::strong_count(&self.uploads) {
+            return Err(overloaded(UPLOAD_RETRY_DELAY));
+        }
+        Ok(report)
     }
 }
 
@@ -96,8 +111,14 @@ impl Service {
             OverlayNodeServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
         let server =
             OverlayServiceServer::new(self.clone()).max_decoding_message_size(MESSAGE_LIMIT);
+        let calls = self.calls.clone();
+        let note_arrival = move |mut request: tonic::Request<()>| {
+            let arrival = Arrival { at: Instant::now(), _upload: calls.uploads.clone() };
+            request.extensions_mut().insert(arrival);
+            Ok(request)
+        };
         Services::default()
-            .with(InterceptedService::new(compat_server, note_arrival))
+            .with(InterceptedService::new(compat_server, note_arrival.clone()))
             .with(InterceptedService::new(server, note_arrival))
             .with(self.peers.service())
     }
@@ -109,7 +130,7 @@ impl Service {
     /// Returns what is left of a call's gRPC deadline or of the timeout in its message, whichever
     /// is shorter. A payload takes seconds on a slow link, and the client is waiting all along.
     fn remaining_time<T>(&self, call: &tonic::Request<T>, timeout: Option<Duration>) -> Duration {
-        let upload = call.extensions().get().map(|Arrival(arrived)| arrived.elapsed());
+        let upload = call.extensions().get().map(|Arrival { at, .. }| at.elapsed());
         let call_timeout =
             time_left(call.metadata()).map(|left| left - CLIENT_ROUND_TRIP.min(left / 3));
         let timeout = timeout.into_iter().chain(call_timeout).min();
@@ -291,11 +312,10 @@ impl EffectHandler<Overlay> for Service {
     fn notify(&mut self, notification: Notification) {
         match notification {
             Notification::Completed(request_id, report) => {
-                self.calls.pending.complete(request_id, Ok(report))
+                self.calls.pending.complete(request_id, self.calls.blame_uploads(report))
             }
             Notification::Rejected(request_id, after) => {
-                let message = format!("too many requests are waiting; retry in {after:?}");
-                self.calls.pending.complete(request_id, Err(exhausted(message, after)));
+                self.calls.pending.complete(request_id, Err(overloaded(after)));
             }
             Notification::Expired(request_id) => {
                 let status =
@@ -340,12 +360,14 @@ impl EffectHandler<Overlay> for Service {
 }
 
 /// When a call's headers arrived.
-#[derive(Clone, Copy)]
-struct Arrival(Instant);
+#[derive(Clone)]
+struct Arrival {
+    at: Instant,
+    _upload: Arc<()>,
+}
 
-fn note_arrival(mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
-    request.extensions_mut().insert(Arrival(Instant::now()));
-    Ok(request)
+fn overloaded(after: Duration) -> Status {
+    exhausted(format!("too many requests are waiting; retry in {after:?}"), after)
 }
 
 fn stopping() -> Status {

@@ -87,6 +87,19 @@ pub(crate) const ALL: &[RandomTest<OverlayModel>] = &[
         generate: burst,
         covers: &[("complete", 10), ("rejected", 10)],
     },
+    RandomTest {
+        name: "competition",
+        seeds: 200,
+        setup: |random| {
+            format!(
+                "latency={} reorder=0 bandwidth=10 heartbeat=500 failure_timeout=2000 \
+                 active_limit=100 queue_limit=200",
+                random.random_range(1..=10)
+            )
+        },
+        generate: competition,
+        covers: &[("complete", 10), ("rejected", 10)],
+    },
 ];
 
 /// Sends plain requests to the leader and injects only partitions, to keep counterexamples simple.
@@ -145,6 +158,23 @@ fn burst(test: &mut Test) -> Result<(), Stop> {
         test.request(LEADER, &format!("process bytes={bytes} timeout=10000ms faulty=none"))?;
     }
     test.run_for(Duration::from_secs(11))?;
+    test.recover()
+}
+
+/// Requests that are too few and too small to be queued, but compete for a link. They arrive all at
+/// once or in a steady stream, which keeps overtaking the first and largest one.
+fn competition(test: &mut Test) -> Result<(), Stop> {
+    let bytes = test.random().random_range(1_000..=100_000);
+    let timeout_ms = test.random().random_range(1_000..=3_000);
+    let link_time = Duration::from_micros(bytes * 8 / 10);
+    let interval = if test.random().random() { link_time } else { Duration::ZERO };
+    let options = format!("timeout={timeout_ms}ms faulty=none");
+    test.request(LEADER, &format!("process bytes=200000 {options}"))?;
+    for _ in 0..test.random().random_range(10..100) {
+        test.request(LEADER, &format!("process bytes={bytes} {options}"))?;
+        test.run_for(interval)?;
+    }
+    test.run_for(Duration::from_millis(timeout_ms))?;
     test.recover()
 }
 

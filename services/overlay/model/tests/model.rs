@@ -1,7 +1,7 @@
 //! Tests the overlay in the simulator.
 
 use overlay_model::{OverlayModel, SIMULATION};
-use simulator::{Run, Stop};
+use simulator::{Model as _, Run, Stop};
 
 simulator::model_tests!(SIMULATION);
 
@@ -31,6 +31,14 @@ fn extreme_setups_and_actions_raise_no_false_alarm() {
     for setup in ["", "latency=5000", "loss=100", "drift=900000", "work=60000 deadline=60000"] {
         run(setup, commands).unwrap_or_else(|stop| panic!("{setup}: {stop}"));
     }
+}
+
+#[test]
+fn stalled_worker_is_named_to_every_client_of_ordinary_traffic() {
+    let requests = "request A count bytes=16000 timeout=2000ms faulty=F; run 100ms; ".repeat(40);
+    let mut run = Run::<OverlayModel>::start("active_limit=100").unwrap();
+    run.execute(&format!("request F work 60000ms; {requests} run 2s")).unwrap();
+    assert_eq!(run.model().counts().of("incomplete"), 40);
 }
 
 #[test]

@@ -25,7 +25,7 @@ mod deadlines;
 mod detours;
 pub(crate) mod heartbeats;
 mod hooks;
-mod overload;
+pub(crate) mod overload;
 pub(crate) mod pieces;
 mod reports;
 mod round_trip;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use protocol::{NodeId, Outbox, RequestId};
 
+use crate::additions::overload::Competition;
 use crate::{Caller, Forwarded, Operation, Overlay, Range, Reason, Report, Role, Task};
 
 /// A request that has not started yet.
@@ -36,6 +37,7 @@ pub(crate) struct ActiveRequest {
     pub(crate) started: Duration,
     /// The size of its payload, unless that is small.
     pub(crate) large_bytes: usize,
+    pub(crate) competition: Competition,
     pub(crate) subrequests: Vec<Subrequest>,
     /// Whether this process is still working on its own part.
     pub(crate) is_working: bool,
@@ -107,6 +109,7 @@ impl Overlay {
             arrived: request.arrived,
             started: self.now,
             large_bytes: 0,
+            competition: Competition::default(),
             subrequests: Vec::new(),
             is_working: false,
             report: Report::default(),

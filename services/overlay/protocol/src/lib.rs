@@ -165,8 +165,6 @@ pub struct Overlay {
     is_leaving: bool,
     /// Whether the queue has been full and is still more than half full.
     was_full: bool,
-    /// When this process last had more work than it can be sure to finish in time.
-    overloaded_at: Option<Duration>,
     totals: Totals,
     now: Duration,
 }
@@ -205,7 +203,6 @@ impl Protocol for Overlay {
             Input::Request(Request::WorkDone(id, result)) => self.on_work_done(id, result, out),
         }
         self.start_queued(out);
-        self.note_load();
         self.report_full_queue(out);
         self.assert_invariants();
     }
@@ -273,7 +270,6 @@ impl Overlay {
             skipped: Vec::new(),
             is_leaving: false,
             was_full: false,
-            overloaded_at: None,
             totals: Totals::default(),
             now: Duration::ZERO,
         }
@@ -348,7 +344,7 @@ impl Overlay {
 
     /// Counts a request's outcome, and sends it to a neighbor or to a local client.
     fn respond(&mut self, to: Caller, outcome: Result<Report, Reason>, out: &mut Outbox<Self>) {
-        let is_overload = outcome.as_ref().is_ok_and(|report| self.lacks_capacity(report));
+        let is_overload = outcome.as_ref().is_ok_and(Report::lacks_capacity);
         let outcome = if is_overload { Err(Reason::Busy) } else { outcome };
         self.totals.count(&outcome);
         match (to, outcome) {

@@ -4,6 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
+use chassis::client::channel::Channel;
+use overlay::client::Error;
 use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::compat::{Request, Response};
 use proto::ensemble::overlay::v1 as pb;
@@ -159,16 +161,36 @@ async fn grpc_deadline_limits_the_request_and_leaves_time_for_the_way_back() {
 }
 
 #[tokio::test]
-async fn incomplete_request_times_out() {
-    let mut cluster = Overlay::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
-    let mut client = tonic::client::Grpc::new(cluster.channel('A').await);
+async fn request_that_times_out_during_another_upload_is_rejected() {
+    let cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
+    cluster.nodes['F'].signal(rustix::process::Signal::STOP);
+    let client = cluster.client('A').await;
+    until(&cluster.nodes['A'], async || {
+        tokio::select! {
+            _ = upload_nothing(cluster.channel('A').await) => None,
+            outcome = process(&client, b"x", Duration::from_millis(500)) => {
+                matches!(outcome, Err(Error::Exhausted(_))).then_some(())
+            }
+        }
+    })
+    .await;
+}
+
+/// Begins a request whose payload never arrives, and returns the server's error.
+async fn upload_nothing(channel: Channel) -> Code {
+    let mut client = tonic::client::Grpc::new(channel);
     client.ready().await.unwrap();
     let empty_stream = tonic::Request::new(tokio_stream::pending::<Request>());
     let path = PathAndQuery::from_static("/OverlayNode/Forward");
     let codec = ProstCodec::<Request, Response>::default();
-    let calling = client.client_streaming(empty_stream, path, codec);
-    let response = tokio::time::timeout(TIMEOUT, calling).await.expect("the server times out");
-    assert_eq!(response.unwrap_err().code(), Code::DeadlineExceeded);
+    client.client_streaming(empty_stream, path, codec).await.unwrap_err().code()
+}
+
+#[tokio::test]
+async fn incomplete_request_times_out() {
+    let mut cluster = Overlay::start(&[("ENSEMBLE_GRACE_MS", "60000")]).await;
+    let code = tokio::time::timeout(TIMEOUT, upload_nothing(cluster.channel('A').await)).await;
+    assert_eq!(code.expect("the server times out"), Code::DeadlineExceeded);
     cluster.nodes['A'].signal(rustix::process::Signal::TERM);
     assert!(cluster.nodes['A'].wait_for_exit(TIMEOUT).await.success());
 }

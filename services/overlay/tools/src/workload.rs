@@ -50,8 +50,8 @@ pub(crate) static WORKLOAD: Workload = Workload {
         ("overlay/missing-reported", "Processes behind a missing one are not named"),
         (
             "overlay/only-faulty-missing",
-            "A process also counts as faulty if it is too slow for the deadline even without \
-             other requests, or pauses for OVERLAY_FAILURE_TIMEOUT_MS",
+            "A process also counts as faulty if it is too slow for the deadline even under a \
+             light load, or pauses for OVERLAY_FAILURE_TIMEOUT_MS",
         ),
         (
             "overlay/correct-result",

@@ -23,6 +23,7 @@ impl Overlay {
         out: &mut Outbox<Self>,
     ) {
         self.reserve_memory(request, active);
+        self.note_competition(request, active);
         self.begin_visit(request, active);
         self.begin_work(request, active, out);
     }
@@ -59,6 +60,7 @@ impl Overlay {
         self.disarm_deadline(id, out);
         self.forget_caller(active.caller);
         self.release_memory(active);
+        self.blame_competition(active);
         self.end_visit(active);
     }
 }

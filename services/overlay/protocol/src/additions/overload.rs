@@ -5,6 +5,10 @@
 //! So a process limits the bytes of its active and its queued requests too. If a request still
 //! fails for lack of capacity, its client gets a rejection instead of a partial result, and is told
 //! when to retry. The lesson `overload` shows a run.
+//!
+//! A process can't see why a child is late. A stalled child calls for a partial result, but one
+//! that is working on other requests calls for a rejection. So the process estimates how long the
+//! others could have taken at worst, and blames the child only if they can't explain the delay.
 
 use std::time::Duration;
 
@@ -23,6 +27,33 @@ const QUEUE_BYTES_LIMIT: usize = 128 << 20;
 const ACTIVE_BYTES_LIMIT: usize = 4 * PAYLOAD_LIMIT;
 /// A payload up to this size never waits for large ones, which may be crossing a slow link.
 const SMALL_BYTES: usize = 64 << 10;
+/// The slowest link that we support carries 10 Mbit/s, and a payload may cross it once for each
+/// team.
+const BYTES_PER_SECOND: f64 = 10e6 / 8.0 / 2.0;
+/// Even an empty request needs messages and processor time, so each counts as this much larger.
+const REQUEST_BYTES: usize = 1 << 10;
+
+/// What an active request has competed with, for links and processors.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Competition {
+    timeout: Duration,
+    /// The request's own size, in bytes.
+    own: usize,
+    /// The most bytes that other active requests had at once, plus those that overtook it since.
+    others: usize,
+}
+
+/// The longest time that a healthy overlay needs for this many bytes.
+fn time_for(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)
+}
+
+impl Report {
+    /// Whether a part is missing because a process was busy.
+    pub(crate) fn lacks_capacity(&self) -> bool {
+        self.missing.iter().any(|missing| missing.reason == Reason::Busy)
+    }
+}
 
 impl NewRequest {
     /// How much it counts toward [`ACTIVE_BYTES_LIMIT`].
@@ -59,22 +90,33 @@ impl Overlay {
         self.active_bytes -= active.large_bytes;
     }
 
-    /// Notes the time if requests are waiting, or if the active ones are more than the largest
-    /// single request. A timeout may then be the fault of the other requests.
-    pub(crate) fn note_load(&mut self) {
-        if !self.queue.is_empty() || PAYLOAD_LIMIT < self.active_bytes {
-            self.overloaded_at = Some(self.now);
+    /// Records how long a new request and the active ones may hold each other up.
+    pub(super) fn note_competition(&mut self, request: &NewRequest, active: &mut ActiveRequest) {
+        let bytes = request.task.part.bytes.len();
+        let others: usize = self.active.values().map(|other| other.competition.own).sum();
+        let own = bytes + REQUEST_BYTES;
+        for ActiveRequest { competition: other, .. } in self.active.values_mut() {
+            // The shortest payload goes first, so a stream of short ones can starve a longer one.
+            let overtaking = if own < other.own { bytes } else { 0 };
+            other.others = (other.others + overtaking).max(others + own - other.own);
         }
+        active.competition = Competition { timeout: request.task.timeout, own, others };
     }
 
-    /// Whether a result lacks a part because a process was busy, or because time ran out while this
-    /// process was overloaded.
-    pub(crate) fn lacks_capacity(&self, report: &Report) -> bool {
-        let took = report.visits.first().map_or(Duration::ZERO, |own| own.total);
-        let was_overloaded = self.overloaded_at.is_some_and(|at| self.now <= at + took);
-        report.missing.iter().any(|missing| {
-            missing.reason == Reason::Busy || missing.reason == Reason::TimedOut && was_overloaded
-        })
+    /// Counts the processes that ran out of time as busy if other requests may be the cause, that
+    /// is, if they may have taken half of the time that this request had to spare.
+    pub(super) fn blame_competition(&self, active: &mut ActiveRequest) {
+        let Competition { timeout, own, others } = active.competition;
+        let spare = timeout.saturating_sub(time_for(own)).max(timeout / 10);
+        if active.started - active.arrived + time_for(others) <= spare / 2 {
+            return;
+        }
+        let answers = active.subrequests.iter_mut().filter_map(|sent| sent.answer.as_mut());
+        for missing in answers.chain([&mut active.report]).flat_map(|report| &mut report.missing) {
+            if missing.reason == Reason::TimedOut {
+                missing.reason = Reason::Busy;
+            }
+        }
     }
 
     pub(crate) fn queue_has_room(&self, request: &NewRequest) -> bool {
