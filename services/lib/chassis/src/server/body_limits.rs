@@ -13,7 +13,7 @@ use hyper::body::{Body, Frame};
 use tonic::Status;
 use tower::BoxError;
 
-/// Time without new data after which an incomplete request is rejected.
+/// Time without progress after which an incomplete request is rejected.
 pub const INCOMPLETE_TIMEOUT: Duration =
     Duration::from_millis(if cfg!(test) { 50 } else { 10_000 });
 /// The default size of a [`BufferPool`], in bytes.
@@ -21,6 +21,9 @@ pub const BUFFER_LIMIT: usize = 256 << 20;
 /// Requests up to this size may overdraw the pool by a quarter, so that clients that fill it with
 /// large requests do not shut out everyone else.
 const SMALL_BYTES: usize = 64 << 10;
+/// While the pool is half full, only this many bytes count as progress, which takes 105 kbit/s.
+/// Otherwise a request could keep its memory forever by sending a byte now and then.
+const PROGRESS_BYTES: usize = 128 << 10;
 /// A gRPC message begins with a one-byte flag and a four-byte length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
@@ -147,12 +150,15 @@ impl<B> LimitedBody<B> {
         } else {
             self.reservation.bytes + data.len()
         };
-        if self.is_incomplete() || SMALL_BYTES < bytes {
+        let arrived = if self.is_stream { self.position.arrived } else { bytes };
+        let step = if self.reservation.pool.is_half_full() { PROGRESS_BYTES } else { 1 };
+        let begins_step = arrived.saturating_sub(1) % step < data.len();
+        if begins_step && (self.is_incomplete() || SMALL_BYTES < bytes) {
             self.idle = None;
         }
         if !self.reservation.grow_to(bytes) {
             let reason = "the server's request buffers are full; retry shortly";
-            return Err(Status::resource_exhausted(reason));
+            return Err(crate::base::status::exhausted(reason, Duration::from_secs(1)));
         }
         Ok(())
     }
@@ -188,27 +194,20 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for LimitedBody<
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        match Pin::new(&mut self.body).poll_frame(context) {
-            Poll::Ready(Some(Ok(frame))) => {
-                let counted = frame.data_ref().map_or(Ok(()), |data| self.count(data));
-                Poll::Ready(Some(counted.map(|()| frame)))
-            }
-            Poll::Ready(Some(Err(error))) => {
-                let status = match error.into().downcast::<Status>() {
-                    Ok(status) => *status,
-                    Err(error) => Status::cancelled(error.to_string()),
-                };
-                Poll::Ready(Some(Err(status)))
-            }
-            Poll::Ready(None) => Poll::Ready(None),
-            Poll::Pending => self.poll_idle(context).map(|status| Some(Err(status))),
-        }
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
+            return self.poll_idle(context).map(|status| Some(Err(status)));
+        };
+        Poll::Ready(frame.map(|frame| match frame.map_err(|error| error.into().downcast()) {
+            Ok(frame) => frame.data_ref().map_or(Ok(()), |data| self.count(data)).map(|()| frame),
+            Err(Ok(status)) => Err(*status),
+            Err(Err(error)) => Err(Status::cancelled(error.to_string())),
+        }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
+    use std::task::Waker;
 
     use http_body_util::{BodyExt as _, StreamBody};
     use tokio_stream::StreamExt as _;
@@ -231,16 +230,14 @@ mod tests {
     }
 
     /// Reads what has arrived, and returns the error if there is one.
-    async fn read(body: &mut (impl Body<Error = Status> + Unpin)) -> Option<Code> {
-        poll_fn(|context| {
-            while let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(context) {
-                if let Some(Err(status)) = frame {
-                    return Poll::Ready(Some(status.code()));
-                }
+    fn read(body: &mut (impl Body<Error = Status> + Unpin)) -> Option<Code> {
+        let mut context = Context::from_waker(Waker::noop());
+        while let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(&mut context) {
+            if let Some(Err(status)) = frame {
+                return Some(status.code());
             }
-            Poll::Ready(None)
-        })
-        .await
+        }
+        None
     }
 
     async fn next_error(body: &mut (impl Body<Error = Status> + Unpin)) -> Code {
@@ -253,24 +250,35 @@ mod tests {
         let pool = BufferPool::new(LARGE);
         let incomplete = &message(LARGE)[..LARGE];
         let mut first = stream(incomplete, &pool);
-        assert_eq!(read(&mut first).await, None);
-        assert_eq!(read(&mut stream(incomplete, &pool)).await, Some(Code::ResourceExhausted));
+        assert_eq!(read(&mut first), None);
+        assert_eq!(read(&mut stream(incomplete, &pool)), Some(Code::ResourceExhausted));
         let small_messages = [message(0), message(1_000)].concat().repeat(1_000);
-        assert_eq!(read(&mut stream(&small_messages, &pool)).await, None);
+        assert_eq!(read(&mut stream(&small_messages, &pool)), None);
         assert_eq!(next_error(&mut first).await, Code::DeadlineExceeded);
         drop(first);
-        assert_eq!(read(&mut stream(incomplete, &pool)).await, None);
+        assert_eq!(read(&mut stream(incomplete, &pool)), None);
+    }
+
+    #[test]
+    fn trickle_restarts_the_timeout_only_while_memory_is_plentiful() {
+        for (limit, more, restarts) in [(4, 1, true), (2, 1, false), (2, PROGRESS_BYTES, true)] {
+            let mut body = LimitedBody::new((), true, &BufferPool::new(limit * LARGE));
+            body.count(&message(2 * LARGE)[..=LARGE]).unwrap();
+            body.idle = Some(Box::pin(std::future::pending()));
+            body.count(&vec![7; more]).unwrap();
+            assert_eq!(body.idle.is_none(), restarts, "{limit} {more}");
+        }
     }
 
     #[tokio::test]
     async fn idle_stream_loses_its_large_buffer_only_if_memory_is_short() {
         let pool = BufferPool::new(3 * LARGE);
         let mut first = stream(&message(LARGE), &pool);
-        assert_eq!(read(&mut first).await, None);
+        assert_eq!(read(&mut first), None);
         tokio::time::sleep(2 * INCOMPLETE_TIMEOUT).await;
-        assert_eq!(read(&mut first).await, None);
+        assert_eq!(read(&mut first), None);
         let mut second = stream(&message(LARGE), &pool);
-        assert_eq!(read(&mut second).await, None);
+        assert_eq!(read(&mut second), None);
         assert_eq!(next_error(&mut second).await, Code::Unavailable);
     }
 }
