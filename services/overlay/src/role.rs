@@ -1,6 +1,6 @@
 //! Defines the three roles and their settings, and starts a process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use overlay_protocol::{Additions, Overlay, Topology};
 use protocol::NodeId;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use serde_json::json;
 
 use crate::config::Config;
 use crate::lint::lint;
@@ -170,6 +171,20 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     chassis.serve_protocol(&settings.id, services, inbox, node_by_name, on_view, driver).await
 }
 
+/// Names a cluster after everything that its processes must agree on. An id is a position in the
+/// list of names. With other roles, teams or edges, each of two team leaders could leave a worker
+/// to the other one, and no response would name that worker as missing.
+fn cluster_name(topology: &Topology) -> String {
+    let mut hasher = blake3::Hasher::new();
+    for info in topology.processes.values() {
+        let neighbors: BTreeSet<_> = info.neighbors.iter().map(|id| id.0).collect();
+        hasher
+            .update(json!([info.role.name(), info.team.name(), neighbors]).to_string().as_bytes());
+    }
+    let names: Vec<_> = topology.processes.values().map(|info| &*info.name).collect();
+    format!("{} with topology {}", names.join(","), &hasher.finalize().to_hex()[..8])
+}
+
 /// The links to the neighbors.
 fn peers(
     chassis: &Chassis,
@@ -182,8 +197,7 @@ fn peers(
         let name = topology.process(id).name.clone();
         anyhow::Ok(Peer { id, address: config.process(&name)?.address(), name })
     };
-    // An id is the position in the list of processes, so all processes need the same list.
-    let cluster = topology.processes.values().map(|info| &*info.name).collect::<Vec<_>>().join(",");
+    let cluster = cluster_name(topology);
     let seeds = Some(topology.processes.keys().copied().map(peer).collect::<Result<_, _>>()?);
     let identity = Identity {
         system: "overlay",

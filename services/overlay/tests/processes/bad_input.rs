@@ -19,7 +19,7 @@ use tonic_types::StatusExt as _;
 use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, start};
 use testing::peers::rejection;
 use testing::process::free_address;
-use testing::wait::until;
+use testing::wait::{until, until_logged};
 
 #[tokio::test]
 async fn invalid_settings_are_named_with_a_remedy() {
@@ -101,13 +101,22 @@ async fn links_are_accepted_only_from_neighbors() {
     let handshake = Handshake {
         system: "overlay".into(),
         version: 3,
-        cluster: "A,B,C,D,E,F".into(),
+        cluster: "A,B,C,D,E,F with topology bb8c8524".into(),
         node: 6,
         name: "F".into(),
         to: 1,
         ..Handshake::default()
     };
     assert_eq!(rejection(cluster.nodes.address('A'), &handshake).await, "NOT_A_NEIGHBOR");
+}
+
+#[tokio::test]
+async fn process_with_another_topology_is_rejected() {
+    let mut cluster = Overlay::start(&[]).await;
+    let other = overlay::TWO_HOSTS.replacen("pink", "green", 1);
+    cluster.nodes.run_with('E', &[("OVERLAY_CONFIG", &other)]);
+    until_logged(&cluster.nodes['E'], "A,B,C,D,E,F with topology").await;
+    cluster.until(|response| response.missing.iter().any(|missing| missing.process == "E")).await;
 }
 
 #[tokio::test]
