@@ -82,11 +82,15 @@ struct HealthState {
     overall: Option<Health>,
     /// Whether the services of the role are ready. `None` if the role does not report it.
     ready: Option<bool>,
+    /// When the process last sent an update.
+    heard: Option<Instant>,
+    /// Whether it has stopped responding, although its connection is still open.
+    is_silent: bool,
 }
 
 impl HealthState {
     fn health(&self) -> Option<Health> {
-        let overall = self.overall?;
+        let overall = if self.is_silent { Health::Unreachable } else { self.overall? };
         let is_not_ready = overall == Health::Serving && self.ready == Some(false);
         Some(if is_not_ready { Health::NotServing } else { overall })
     }
@@ -185,7 +189,7 @@ impl Watcher {
 
     async fn update_health(&self, change: impl FnOnce(&mut HealthState)) {
         let health = {
-            let mut state = self.state.lock().expect("the lock is not poisoned");
+            let mut state = self.state();
             change(&mut state);
             state.health()
         };
@@ -227,6 +231,10 @@ impl Watcher {
         }
     }
 
+    fn state(&self) -> MutexGuard<'_, HealthState> {
+        self.state.lock().expect("the lock is not poisoned")
+    }
+
     fn status(&self) -> MutexGuard<'_, PeerStatus> {
         self.status.lock().expect("the lock is not poisoned")
     }
@@ -248,12 +256,15 @@ impl Watcher {
     /// Reports in the console's metrics whether the process responds. A server without peers has no
     /// other witness.
     async fn ping(&self, channel: Channel) {
-        let mut client = ObserveServiceClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
+        let mut client =
+            ObserveServiceClient::new(channel.clone()).max_decoding_message_size(HEALTH_LIMIT);
         let mut due = Instant::now();
         loop {
             tokio::time::sleep_until(due).await;
             let sent = Instant::now();
-            match timeout(PING_TIMEOUT, client.ping(PingRequest {})).await {
+            let response = timeout(PING_TIMEOUT, client.ping(PingRequest {})).await;
+            let is_late = response.is_err();
+            match response {
                 Ok(Ok(response)) => {
                     let status = self.reachability.peer(&response.get_ref().instance);
                     if sent - due < PING_LATENESS_LIMIT {
@@ -269,8 +280,23 @@ impl Watcher {
                 }
                 Ok(Err(_)) | Err(_) => self.report_unreachable(),
             }
+            let is_silent = is_late && self.is_silent_since(sent, channel.clone()).await;
+            if is_silent != self.state().is_silent {
+                self.update_health(|state| state.is_silent = is_silent).await;
+            }
             due = Instant::now() + PING_INTERVAL;
         }
+    }
+
+    /// Whether a late ping means that the process is out of reach. Its connection takes half a
+    /// minute to break when a link fails. But a ping is also late on a full link, where updates
+    /// still arrive, and under an injected fault, which doesn't affect health checks.
+    async fn is_silent_since(&self, since: Instant, channel: Channel) -> bool {
+        let mut client = HealthClient::new(channel).max_decoding_message_size(HEALTH_LIMIT);
+        // The supervisor reports on its own processes, which have no link that could fail.
+        self.process.is_none()
+            && timeout(TIMEOUT, client.check(HealthCheckRequest::default())).await.is_err()
+            && self.state().heard < Some(since)
     }
 
     /// Reports the views, events, logs and spans of the process until the stream ends.
@@ -285,6 +311,7 @@ impl Watcher {
         let mut lag = Lag::default();
         while let Some(response) = responses.next().await {
             let response = response?;
+            self.state().heard = Some(Instant::now());
             if !is_identified {
                 if self.system.as_ref().is_some_and(|name| !is_of_system(&response.role, name)) {
                     return Err(Status::permission_denied("the peer belongs to another system"));
@@ -394,10 +421,13 @@ async fn describe_faults(channel: Channel) -> Update {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use proto::ensemble::observe::v1::PingResponse;
     use proto::ensemble::observe::v1::observe_service_server::{
         ObserveService, ObserveServiceServer,
     };
+    use tokio::net::{TcpListener, TcpStream};
     use tonic::transport::Server;
     use tonic::transport::server::TcpIncoming;
     use tonic::{Request, Response};
@@ -426,7 +456,9 @@ mod tests {
 
     #[test]
     fn process_that_is_not_ready_is_not_serving() {
-        let health = |overall, ready| HealthState { overall: Some(overall), ready }.health();
+        let health = |overall, ready| {
+            HealthState { overall: Some(overall), ready, ..HealthState::default() }.health()
+        };
         for ready in [None, Some(true)] {
             assert_eq!(health(Health::Serving, ready), Some(Health::Serving));
         }
@@ -481,6 +513,29 @@ mod tests {
         tokio::spawn(watcher.run_once());
         while let Some(report) = received.recv().await {
             assert!(!matches!(report.update, Update::Identity(_)), "{report:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn process_behind_a_dead_link_is_unreachable_until_the_link_returns() {
+        let (mut watcher, mut received) = hostile_watcher();
+        let mut server = TcpStream::connect(&*watcher.address).await.expect("a connection");
+        let link = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        watcher.address = link.local_addr().expect("it is bound").to_string().into();
+        tokio::spawn(watcher.run(Reachability::default()));
+        let (mut client, _) = link.accept().await.expect("a connection");
+        // The link carries data only while this is polled. A new connection would never work.
+        let mut carrying = pin!(tokio::io::copy_bidirectional(&mut client, &mut server));
+        for expected in [Health::Serving, Health::Unreachable, Health::Serving] {
+            let is_expected =
+                |update| matches!(update, Update::Health(health) if health == expected);
+            let reported =
+                async { while !is_expected(received.recv().await.expect("a report").update) {} };
+            tokio::select! {
+                () = reported => (),
+                _ = &mut carrying, if expected == Health::Serving => panic!("the link has closed"),
+                () = tokio::time::sleep(Duration::from_secs(25)) => panic!("not {expected:?}"),
+            }
         }
     }
 
