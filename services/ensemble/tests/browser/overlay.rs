@@ -100,6 +100,8 @@ fn forward_with_faults(cluster: &Topology, page: &Page) {
     page.run_frames(2);
     let hidden = page.run("return document.getElementById('command-output').scrollTop;", &[]);
     assert_eq!(hidden, 0, "the result stays in view");
+    cluster.sandbox.fail_with(&["overlay", "forward", "--team", "green", "hello"], 3, "");
+    page.expect_text("#overlay-last", "through A, B. Missing: C.");
     inject(cluster, &json!({ "node": "overlay/B", "fault": "heal" }));
     page.expect_gone("#drawing .wall[data-link='overlay/B>overlay/C']");
     inject(cluster, &json!({ "node": "overlay/A", "fault": "partition", "peers": ["E"] }));

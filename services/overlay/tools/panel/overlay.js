@@ -66,10 +66,10 @@ export function observe(scene, before) {
   const { traced } = traces;
   const { at, response } = scene.actions.at(-1) ?? {};
   if (traced && traced.at <= now && traced.at > number(at)) {
-    const names = truncate(traced.steps.map(([, name]) => name).join(", "), 60);
+    const visited = traced.steps.map(([, name]) => name);
     scene.hops = traced.steps;
     const rest = traced.isWhole ? "" : " Its trace lacks a part of the path.";
-    scene.summary = `The last request took ${span(traced.took)} through ${names}.${rest}`;
+    scene.summary = sentence(traced.took, visited, traced.missing) + rest;
   } else {
     scene.hops = hops(response);
     scene.summary = response ? `${summarize(response)} ${explain(response)}` : INTRODUCTION;
@@ -132,8 +132,11 @@ class Traces {
     const { start: at, took } = spans[0];
     const isReceived = (call) => spans.some((each) => each.parent === call.id);
     const isWhole = spans.filter((each) => each.kind === "client" && !each.error).every(isReceived);
+    // The leader's span comes first. It lists missing processes as "E Unreachable, F TimedOut".
+    const absent = spans.map((each) => text(each.attributes["ensemble.missing"])).find(Boolean);
+    const missing = absent?.split(", ").map((entry) => entry.split(" ")[0]) ?? [];
     // An earlier request's trace can be completed later, if one of its spans arrives late.
-    if (!this.traced || this.traced.at <= at) this.traced = { at, took, steps, isWhole };
+    if (!this.traced || this.traced.at <= at) this.traced = { at, took, steps, missing, isWhole };
     if (!isWhole) this.seen.delete(id);
     // The first list has only old traces, which are not animated.
     if (isWhole && this.hasPolled) animate(scene, steps);
@@ -160,18 +163,16 @@ function hops(response) {
   });
 }
 
-/** The processes that served a request, and those that are missing, in a sentence. */
+/** Names the processes that served a request, and those that are missing. */
+function sentence(took, visited, missing) {
+  const join = (names) => truncate(names.join(", "), 60);
+  const absent = missing.length > 0 ? ` Missing: ${join(missing)}.` : "";
+  return `The last request took ${span(took)} through ${join(visited)}.${absent}`;
+}
+
 function summarize({ visits, missing }) {
-  const names = (parts) =>
-    truncate(
-      list(parts)
-        .map((part) => text(record(part).process))
-        .join(", "),
-      60,
-    );
-  const time = span(record(list(visits)[0]).total_us);
-  const absent = list(missing).length > 0 ? ` Missing: ${names(missing)}.` : "";
-  return `The last request took ${time} through ${names(visits)}.${absent}`;
+  const names = (parts) => list(parts).map((part) => text(record(part).process));
+  return sentence(record(list(visits)[0]).total_us, names(visits), names(missing));
 }
 
 /** What the result of a request means, with examples from it. */
