@@ -10,13 +10,17 @@ use chassis::client::inject::{self, Direction, InjectError, Injection};
 use chassis::platform::has_listener;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand, value_parser};
+use command::watch::watch;
 use command::{Node, has_role};
 use fault_test::SlowLink;
 use fault_test::network::{self, NamedNode};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::cluster::containers;
 use crate::cluster::targets::{Candidate, Candidates};
-use crate::compose::plan::Unit;
+use crate::compose::plan::{RemoteService, Unit};
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
@@ -24,6 +28,8 @@ use crate::terminal::suggest::suggestion;
 
 /// The longest pause that a process accepts, in milliseconds.
 const PAUSE_LIMIT_MS: u32 = 600_000;
+/// How long a service on another machine may take to report its faults.
+const REMOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "Examples:
   ensemble fault partition raft-1,raft-2          cut two nodes off from the other three
@@ -388,7 +394,33 @@ impl Services {
             lines.insert(0, format!("{}: healed", list(healed)));
         }
         ensure!(!lines.is_empty(), "no system is running; start one with `ensemble up SYSTEM`");
-        Ok(self.directory.address_commands(&lines.join("\n")))
+        let remaining = self.remote_faults().await;
+        let outcome =
+            self.directory.address_commands(&[&remaining[..], &lines].concat().join("\n"));
+        ensure!(remaining.is_empty() || !targets.is_empty(), outcome);
+        Ok(outcome)
+    }
+
+    /// Names the services on other machines that report faults, which only that machine can heal.
+    async fn remote_faults(&self) -> Vec<String> {
+        let mut checks = JoinSet::new();
+        for RemoteService { service, role, address, .. } in self.candidates.remote.clone() {
+            let connector = self.candidates.connector.clone();
+            checks.spawn(async move {
+                let (reports, mut received) = mpsc::channel(1);
+                let at = address.to_string();
+                let is_faulty = tokio::select! {
+                    _ = timeout(REMOTE_TIMEOUT, watch(&connector, &role, &at, &reports)) => false,
+                    Some(report) = received.recv() => report.is_faulty,
+                };
+                let host = address.ip();
+                is_faulty
+                    .then(|| format!("{service}: still has faults; run this command on {host}"))
+            });
+        }
+        let mut lines: Vec<_> = checks.join_all().await.into_iter().flatten().collect();
+        lines.sort();
+        lines
     }
 
     /// Returns the nodes of the same system as `node`, apart from the `excluded` ones.

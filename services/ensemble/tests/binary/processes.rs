@@ -303,6 +303,10 @@ fn each_host_runs_its_processes_at_its_address() {
         sandbox.retry(&["overlay", "forward", "hello"]);
         assert_eq!(sandbox.succeed(&["overlay", "status", "--json"]).lines().count(), 6);
     }
+    two.succeed(&words("fault delay E"));
+    one.fail_with(&words("fault heal"), 1, "overlay-e: still has faults");
+    two.succeed(&words("fault heal"));
+    one.succeed(&words("fault heal"));
     two.fail_with(&["kill", "A"], 1, "A runs on another machine; run this command on 127.0.0.2");
     one.fail_with(&words("up --host 1 --addresses 127.0.0.2 127.0.0.4"), 1, "same --addresses");
     one.fail_with(&words("up --host 1 --addresses 127.0.0.4 127.0.0.3"), 1, "same --addresses");
