@@ -172,7 +172,9 @@ impl Checker {
             known.max_by_key(|assignment| (assignment.term, assignment.is_committed))
         };
         let mut groups = cluster.members().into_iter().filter_map(latest).flat_map(|it| &it.groups);
-        (1 < faulty || cluster.slowest_link().is_none()) && groups.any(lacks_majority)
+        let is_only_slow =
+            faulty == 1 && cluster.slowest_link().is_some() && !cluster.loses_messages();
+        !is_only_slow && groups.any(lacks_majority)
     }
 
     /// The broken assumption that may have destroyed the only copies of some keys.

@@ -119,7 +119,7 @@ impl<P: Protocol> Simulator<P> {
     }
 
     /// Whether some link is partitioned, or belongs to a node that loses messages.
-    pub(crate) fn loses_messages(&self) -> bool {
+    pub fn loses_messages(&self) -> bool {
         !self.partitions.is_empty() || !self.losses.is_empty()
     }
 
