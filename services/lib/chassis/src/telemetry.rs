@@ -173,11 +173,6 @@ impl Telemetry {
         let _ = span::NODE.set(node.into());
     }
 
-    /// Whether traces are exported.
-    pub fn traces(&self) -> bool {
-        self.providers.traces.is_some()
-    }
-
     /// Subscribes to this process's spans, as encoded `ExportTraceServiceRequest`s. Only a console
     /// and a process with `ENSEMBLE_SHARE_SPANS` send any.
     pub fn subscribe_to_spans(&self) -> broadcast::Receiver<Bytes> {
@@ -215,7 +210,8 @@ impl Telemetry {
     /// task. The work is sampled like a request from a connection with this `rate`.
     pub fn should_sample(&self, rate: &RequestRate) -> bool {
         let now = Instant::now();
-        self.traces() && (!self.samples_by_rate || self.admits(rate.count(now), now))
+        let is_tracing = self.providers.traces.is_some();
+        is_tracing && (!self.samples_by_rate || self.admits(rate.count(now), now))
     }
 
     fn admits(&self, caller: Caller, now: Instant) -> bool {

@@ -103,7 +103,7 @@ impl ServedRequest {
     #[must_use]
     pub fn traced(mut self, parent: Span, connection: &RequestRate) -> Self {
         let telemetry = &self.requests.0.telemetry;
-        self.span = if telemetry.traces() {
+        self.span = if telemetry.providers.traces.is_some() {
             let caller = connection.count(self.started);
             telemetry.call_span(self.method.as_str(), parent, caller, self.started)
         } else {
