@@ -55,6 +55,16 @@ fn write_that_a_replica_has_missed_is_resent_on_a_busy_link() {
     }
 }
 
+/// n32 reaches only n21, which can't reach its predecessor, so the ring skips both of them.
+#[test]
+fn node_whose_successor_reaches_nobody_else_returns_to_the_ring() {
+    let commands = "partition n21 to n14;partition n32 to n1;partition n32 to n8;\
+        partition n32 to n14;progress n1 n8 n21";
+    for seed in 0..5 {
+        assert_eq!(violated(&format!("nodes=5 replicas=3 seed={seed}"), commands), None, "{seed}");
+    }
+}
+
 /// n21 misses the election that replaces its group by n14 and n32. After the restarts, it looks
 /// like the only survivor of the latest group, and the restarted nodes have never heard of n32.
 #[test]

@@ -82,6 +82,17 @@ impl Ring {
         }
     }
 
+    /// Notifies the node that the ring takes for this node's successor, if that is another one.
+    /// The real successor may reach the ring only through this node. The ring then skips both of
+    /// them, and can't use that detour until it knows this node.
+    pub(super) fn notify_past_successor(&mut self, found: Option<&Peer>, out: &mut Outbox<Self>) {
+        let is_other = |peer: &&Peer| *peer != self.me() && *peer != self.successor();
+        let is_needed = self.config.additions.replication && self.is_member();
+        if let Some(peer) = found.filter(is_other).filter(|_| is_needed) {
+            self.call(peer, PeerRequest::Notify, Purpose::Ping, out);
+        }
+    }
+
     /// Retries one direct link per round.
     pub(super) fn review_detours(&mut self, out: &mut Outbox<Self>) {
         self.detours.return_paths.retain(|_, (_, until)| self.now < *until);

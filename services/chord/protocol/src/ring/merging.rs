@@ -58,5 +58,8 @@ impl Ring {
     pub(super) fn finish_strong_stabilize(&mut self, found: Option<&Peer>, out: &mut Outbox<Self>) {
         let closer = found.filter(|peer| self.is_before_successor(peer.id));
         self.ask_before_adopting(closer, out);
+        if closer.is_none() {
+            self.notify_past_successor(found, out);
+        }
     }
 }
