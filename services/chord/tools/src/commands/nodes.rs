@@ -112,6 +112,9 @@ impl Forget {
             format!("the ring has given up on {forgotten}, but may still wait for {rest}")
         };
         context.session.respond(text, json!({ "forgotten": ids })).await;
+        let advice = "once the ring is ready, run `ensemble chord check` to see whether any writes \
+                      are missing";
+        context.session.progress(advice.to_owned()).await;
         Ok(())
     }
 
