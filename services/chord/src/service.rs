@@ -417,5 +417,5 @@ impl EffectHandler<Chord> for Service {
 }
 
 fn stopping() -> Status {
-    Status::unavailable("this node is stopping; use another node")
+    Status::unavailable("this node has stopped serving, and its log says why; use another node")
 }

@@ -463,7 +463,7 @@ impl EffectHandler<Raft> for Service {
 }
 
 fn shutting_down() -> Status {
-    let message = "this node is stopping".to_owned();
+    let message = "this node has stopped serving, and its log says why".to_owned();
     status_with_reason(Code::Unavailable, "STOPPING", message, [])
 }
 

@@ -66,7 +66,7 @@ impl Links {
         };
         let verdict = format!(
             "has stopped voting and serving, because its twin at {} has the same identity; stop \
-             this process, and start it again only as a new node, without its present data",
+             this process, move its data aside, and start it again only as a new node",
             twin.address
         );
         if must_stop {
