@@ -116,7 +116,7 @@ fn package_has_one_program_for_integration_tests_and_none_for_a_role() {
         let targets = package["targets"].as_array().expect("a list");
         let tested = || targets.iter().filter(|target| target["test"] == true);
         // A program that needs a feature costs `cargo test` nothing.
-        let is_built = |target: &&serde_json::Value| target["required-features"].is_null();
+        let is_built = |target: &&Value| target["required-features"].is_null();
         if tested().filter(|target| target["kind"][0] == "test").filter(is_built).count() > 1 {
             violations.push(format!("{name}: make its integration tests modules of one program"));
         }
