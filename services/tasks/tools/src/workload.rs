@@ -213,7 +213,7 @@ async fn missing_long_tasks(client: &Client, tasks: &client::Client) -> Result<u
 /// Waits until a task has finished, and records it with the output of its last attempt.
 async fn wait(client: &Client, tasks: &client::Client, id: i64) {
     let operation = client.begin("wait", TaskId { id });
-    let waiting = async {
+    let follow = || async {
         let mut events = tasks.follow(id, 0, false);
         let mut attempt = 0;
         let mut output = Vec::new();
@@ -230,13 +230,22 @@ async fn wait(client: &Client, tasks: &client::Client, id: i64) {
         }
         Ok::<_, CallError>((tasks.show(id).await?.task, output))
     };
+    // A lost task runs again if its worker returns, which may happen before it is shown.
+    let waiting = async {
+        loop {
+            let (task, output) = follow().await?;
+            if task.state.is_final() {
+                return Ok::<_, CallError>((task, output));
+            }
+        }
+    };
     match timeout(client.deadline(), waiting).await {
-        Ok(Ok((task, output))) if task.state.is_final() => {
+        Ok(Ok((task, output))) => {
             let output = Some(String::from_utf8_lossy(&output).trim().to_owned());
             operation.succeeded(Report { output, ..report(&task) });
         }
         Ok(Err(error)) => operation.failed(error),
-        Ok(Ok(_)) | Err(_) => operation.failed("the task did not finish in time"),
+        Err(_) => operation.failed("the task did not finish in time"),
     }
 }
 
