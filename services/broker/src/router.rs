@@ -384,10 +384,10 @@ impl Router {
         let rate = &self.connections[&(port, client)].rate;
         let body = body.as_deref().unwrap_or_default();
         let served = self.measurements.start(envelope, body, rate);
-        if served.span().is_sampled() && !self.queue.has_healthy_worker(service_name(body)) {
+        if served.context().is_sampled() && !self.queue.has_healthy_worker(service_name(body)) {
             for name in self.known_workers.names(service_name(body)).take(SKIPPED_LIMIT) {
                 let reason = format!("skipped {name}, which is disconnected or stalled");
-                traces::start_attempt(served.span(), body, name).fail("UNAVAILABLE", &reason);
+                traces::start_attempt(served.context(), body, name).fail("UNAVAILABLE", &reason);
             }
         }
         served
@@ -471,7 +471,7 @@ impl Router {
             let has_legacy_worker = self.publish(Port::WorkerInputs, &body);
             if has_legacy_worker {
                 log_limited!(INFO, "lines", "passed a line from client_inputs to worker_inputs");
-                traces::record_publication(served.span());
+                traces::record_publication(served.context());
             }
             let has_worker = self.queue.has_worker(&service);
             let id =

@@ -99,7 +99,7 @@ impl Measurements {
 
     /// Returns the span of a queued request, if it is sampled.
     pub(crate) fn span(&self, id: RequestId) -> Option<&Span> {
-        self.queued.get(&id).map(|request| request.span()).filter(|span| span.is_sampled())
+        self.queued.get(&id).map(ServedRequest::context).filter(|span| span.is_sampled())
     }
 
     /// Ends the measurement of a queued request. A `failure` is a status and a reason.

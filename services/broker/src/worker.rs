@@ -285,7 +285,7 @@ impl Worker {
         let handler = self.handler;
         let reply = tokio::task::spawn_blocking(move || handler.reply(&line)).await?;
         self.replies.fetch_add(1, Ordering::Relaxed);
-        let _entered = served.span().enter();
+        let _entered = served.span().entered();
         log_limited!(INFO, "replies", "replied \"{}\"", excerpt(&reply));
         let reply = [reply.into()];
         match error_of(&reply) {

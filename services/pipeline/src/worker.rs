@@ -73,12 +73,9 @@ impl Worker {
         });
         let parent = task.as_ref().map(|(_, parent)| parent.clone()).unwrap_or_default();
         let request = self.requests.start(ASSIGN).traced(parent, &RequestRate::default());
-        let span = request.span().clone();
+        let span = request.span();
         // On another thread, so that a long number delays neither heartbeats nor other clients.
-        let squaring = spawn_blocking(move || {
-            let _entered = span.enter();
-            square(&task?.0)
-        });
+        let squaring = spawn_blocking(move || span.in_scope(|| square(&task?.0)));
         let square = squaring.await.expect("it does not panic");
         match square {
             Ok(_) => request.succeed(),

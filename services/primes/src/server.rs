@@ -126,8 +126,8 @@ impl Server {
     async fn respond(&self, id: ConnectionId, rate: &RequestRate, line: &str) -> Cow<'static, str> {
         let (line, parent) = split_context(line);
         let request = self.requests.start(method(line)).traced(parent, rate);
-        let response = self.handle(id, line).await;
-        let _entered = request.span().enter();
+        let response = request.scope(self.handle(id, line)).await;
+        let _entered = request.span().entered();
         log_limited!(
             INFO,
             "answers",

@@ -315,7 +315,7 @@ impl Server {
         let name = &view.name;
         let peer = &view.peer;
         let request = self.measurements.remove(&local_id);
-        let _entered = request.as_ref().map(|request| request.span().enter());
+        let _entered = request.as_ref().map(|request| request.span().entered());
         let status = if connection.has_failed_locally { "INTERNAL" } else { "ABORTED" };
         match (request, &failure) {
             (Some(request), None) => request.succeed(),

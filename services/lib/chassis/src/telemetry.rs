@@ -47,7 +47,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::global::BoxedTracer;
 use opentelemetry::metrics::{Counter, Meter, MeterProvider as _};
 pub use opentelemetry::trace::SpanKind;
-use opentelemetry::trace::{SpanBuilder, TracerProvider as _};
+use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use serde_json::Value;
 use tokio::sync::broadcast;
@@ -179,31 +179,36 @@ impl Telemetry {
         self.providers.shared_spans.subscribe()
     }
 
-    /// Starts the span of a call, if the call is sampled. `parent` comes from its headers.
-    pub(crate) fn call_span(
+    /// Returns the span of a call, which is disabled unless the call is sampled, and the context
+    /// that the call passes on. `parent` comes from its headers.
+    fn call_span(
         &self,
         method: &str,
         parent: Span,
         caller: Caller,
         arrived: Instant,
-    ) -> Span {
+    ) -> (tracing::Span, Span) {
         let is_root = parent.is_none();
-        let is_admitted =
+        let is_admitted = !self.samples_by_rate
             || if is_root { self.admits(caller, arrived) } else { parent.is_sampled() };
-        let span = if !self.samples_by_rate || is_admitted() {
-            let builder = SpanBuilder::from_name(method.to_owned()).with_kind(SpanKind::Server);
-            parent.start(builder.with_start_time(SystemTime::now() - arrived.elapsed()))
+        let span = if is_admitted {
+            parent.serve(method, SystemTime::now() - arrived.elapsed())
+        } else {
+            tracing::Span::none()
+        };
+        let context = if !span.is_disabled() {
+            Span::of(&span)
         } else if is_root {
             Span::unsampled().with_baggage_of(&parent)
         } else {
             parent
         };
-        if is_root && !span.is_sampled() {
+        if is_root && !context.is_sampled() {
             self.sampler.skip();
         } else if is_root && let skipped @ 1.. = self.sampler.take_skipped() {
-            span.set_attribute(names::SKIPPED, skipped.cast_signed());
+            context.set_attribute(names::SKIPPED, skipped.cast_signed());
         }
-        span
+        (span, context)
     }
 
     /// Whether to start a trace for frequent work that no request has caused, such as a scheduled

@@ -209,7 +209,7 @@ impl Server {
         self.make_room(incoming.peer.address.ip())?;
         self.view.started += 1;
         let request = self.measure(incoming);
-        let _entered = request.span().enter();
+        let _entered = request.span().entered();
         self.measurements.insert(local_id, request);
         let name = name(&incoming.packet.message).to_owned();
         let peer = incoming.peer.address;

@@ -1,10 +1,10 @@
 //! Spans. Within a process, each task carries their context, and `propagation.rs` takes it to other
 //! processes.
 //!
-//! Services open their spans with `tracing`, and `tracing-opentelemetry` turns them into children
-//! of the task's context. [`Span`] holds such a context as data, for what `tracing` cannot express:
-//! a span in another process, a span that began in the past, and the spans of messages and
-//! requests, which the chassis keeps in queues and tables.
+//! A request's span, and every span below it, is a `tracing` span, which `tracing-opentelemetry`
+//! adds to the trace. [`Span`] holds a span's context as data, to store it or to send it to another
+//! process. It also records the spans in which no code runs: those of messages in flight, and those
+//! of waits that are already over.
 
 mod propagation;
 
@@ -23,6 +23,7 @@ use opentelemetry::trace::{
 };
 use opentelemetry::{Context, ContextGuard, Key, KeyValue, Value};
 use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
+use tracing::info_span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 pub(crate) use self::propagation::inject_context;
@@ -51,17 +52,32 @@ fn start_with(tracer: &BoxedTracer, builder: SpanBuilder, parent: &Context) -> B
 /// Marks the empty parent of a `tracing` span that may start a trace.
 struct NewTrace;
 
+/// Describes a request's span to the tracer. A `tracing` span cannot begin in the past, and fields
+/// such as `otel.name` would be repeated on every log line inside it.
+struct Arrival {
+    method: String,
+    time: SystemTime,
+}
+
 /// The tracer behind `tracing` spans. It records a span only within a sampled trace, because the
 /// SDK would start a trace for every span in a timer or a background task. Any other span just
-/// passes on its parent's context.
+/// passes on its parent's context. A request's own span is left to the SDK's sampler.
 pub(crate) struct RequestTracer;
 
 impl Tracer for RequestTracer {
     type Span = BoxedSpan;
 
-    fn build_with_context(&self, builder: SpanBuilder, parent: &Context) -> BoxedSpan {
+    fn build_with_context(&self, mut builder: SpanBuilder, parent: &Context) -> BoxedSpan {
+        // The spans below a request inherit its `Arrival`, but their parent is in this process.
+        let is_first = !parent.has_active_span() || parent.span().span_context().is_remote();
+        let arrival = parent.get::<Arrival>().filter(|_| is_first);
+        if let Some(Arrival { method, time }) = arrival {
+            builder.name = method.clone().into();
+            builder = builder.with_kind(SpanKind::Server).with_start_time(*time);
+        }
         let is_root = !parent.has_active_span() && parent.get::<NewTrace>().is_some();
-        match TRACER.get().filter(|_| is_root || parent.span().span_context().is_sampled()) {
+        let is_wanted = arrival.is_some() || is_root || parent.span().span_context().is_sampled();
+        match TRACER.get().filter(|_| is_wanted) {
             Some(tracer) => start_with(tracer, builder, parent),
             None => {
                 BoxedTracer::new(Box::new(NoopTracer::new())).build_with_context(builder, parent)
@@ -101,14 +117,25 @@ impl Span {
         Self(span.context())
     }
 
+    /// Opens the SERVER span of a request that was sent from this span, in another process. If this
+    /// span is empty, the request starts a trace.
+    pub(crate) fn serve(&self, method: &str, arrived: SystemTime) -> tracing::Span {
+        // A sampler that ignores the parent would gather all background work into one trace.
+        if self.0.span().span_context().trace_id() == NO_TRACE {
+            return tracing::Span::none();
+        }
+        let span = info_span!(parent: None, "request");
+        let arrival = Arrival { method: method.to_owned(), time: arrived };
+        // This fails only if the span is disabled, and then there is nothing to record.
+        let _ = span.set_parent(self.0.with_value(arrival));
+        span
+    }
+
     /// Starts a span that measures a part of this one's work. If this process exports no traces, or
     /// the trace is not sampled, the result only passes on this span's context.
     #[must_use]
     pub(crate) fn child(&self, name: impl Into<Cow<'static, str>>, kind: SpanKind) -> Self {
-        if !self.is_sampled() {
-            return self.clone();
-        }
-        self.start(SpanBuilder::from_name(name).with_kind(kind))
+        self.start(|| SpanBuilder::from_name(name).with_kind(kind))
     }
 
     /// Starts a child span for work that began at an earlier time, such as a wait in a queue.
@@ -119,10 +146,7 @@ impl Span {
         kind: SpanKind,
         start: SystemTime,
     ) -> Self {
-        if !self.is_sampled() {
-            return self.clone();
-        }
-        self.start(SpanBuilder::from_name(name).with_kind(kind).with_start_time(start))
+        self.start(|| SpanBuilder::from_name(name).with_kind(kind).with_start_time(start))
     }
 
     /// Like [`Self::child`], for a call that expects a response. `protocol` and `method` must be
@@ -158,13 +182,9 @@ impl Span {
         self.set_attribute(names::MESSAGING_OPERATION_TYPE, operation);
     }
 
-    /// Starts a child span, or a new trace if this span is empty. The SDK's sampler has the last
-    /// word on whether it is recorded.
-    pub(crate) fn start(&self, builder: SpanBuilder) -> Self {
-        // A sampler that ignores the parent would gather all background work into one trace.
-        let is_suppressed = self.0.span().span_context().trace_id() == NO_TRACE;
-        let Some(tracer) = TRACER.get().filter(|_| !is_suppressed) else { return self.clone() };
-        Self(Context::new().with_span(start_with(tracer, builder, &self.0))).with_baggage_of(self)
+    fn start(&self, builder: impl FnOnce() -> SpanBuilder) -> Self {
+        let Some(tracer) = TRACER.get().filter(|_| self.is_sampled()) else { return self.clone() };
+        Self(Context::new().with_span(start_with(tracer, builder(), &self.0))).with_baggage_of(self)
     }
 
     /// Creates a span that only propagates the context of a span elsewhere. It is empty if an id is

@@ -232,7 +232,7 @@ impl Call {
                 Body::new(body)
             }
         });
-        let handling = self.request.span().scope(routes.handle(request));
+        let handling = self.request.scope(routes.handle(request));
         Box::pin(async move {
             let mut response = match deadline {
                 None => handling.await,
@@ -272,9 +272,9 @@ impl Call {
             return response;
         }
         response.map(|mut body| {
-            if self.kind.is_long_lived && self.kind.starts_trace && self.request.span().is_sampled()
-            {
-                body = traced(body, self.request.span().detached());
+            let is_streamed_request = self.kind.is_long_lived && self.kind.starts_trace;
+            if is_streamed_request && self.request.context().is_sampled() {
+                body = traced(body, self.request.span(), self.request.context().clone());
             }
             let body = WatchedBody::response(body, self.active.as_ref());
             Body::new(body.map_frame(move |frame| {
@@ -321,10 +321,10 @@ impl Drop for Call {
 
 /// Wraps the body of a streamed response. Its handler has already returned and does its work
 /// whenever the stream is polled, so each poll needs the request's span.
-fn traced(mut body: Body, span: Span) -> Body {
-    Body::new(StreamBody::new(poll_fn(move |context| {
-        let _entered = span.enter();
-        Pin::new(&mut body).poll_frame(context)
+fn traced(mut body: Body, span: tracing::Span, context: Span) -> Body {
+    Body::new(StreamBody::new(poll_fn(move |task| {
+        let _entered = context.enter();
+        span.in_scope(|| Pin::new(&mut body).poll_frame(task))
     })))
 }
 

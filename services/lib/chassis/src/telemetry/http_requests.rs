@@ -49,7 +49,7 @@ async fn record(
     let name = format!("{} {}", method.unwrap_or("HTTP"), route.as_str());
     let parent = Span::from_headers(request.headers());
     let mut served = recorder.requests.start(name).traced(parent, &recorder.rate);
-    let span = served.take_span();
+    let span = served.context();
     if span.is_sampled() {
         let scheme = if request.extensions().get::<OverTls>().is_some() { "https" } else { "http" };
         span.set_attribute(HTTP_REQUEST_METHOD, method.unwrap_or("_OTHER"));
@@ -57,7 +57,9 @@ async fn record(
         span.set_attribute(URL_PATH, request.uri().path().to_owned());
         span.set_attribute(URL_SCHEME, scheme);
     }
-    let response = span.scope(next.run(request)).await;
+    let handling = served.scope(next.run(request));
+    let span = served.take_context();
+    let response = handling.await;
     let status = response.status();
     span.set_attribute(HTTP_RESPONSE_STATUS_CODE, i64::from(status.as_u16()));
     // By OpenTelemetry's conventions for HTTP, a 4xx status is an error only for the client.

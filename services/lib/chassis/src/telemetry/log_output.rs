@@ -70,7 +70,7 @@ fn admitted(targets: Targets) -> impl Filter<Registry> {
 
 /// Returns the layer that adds spans to their traces. Of the events, it gets only errors, which
 /// mark their span as failed. The others are in the log, which links to the trace.
-fn traces() -> impl Layer<Registry> {
+pub(super) fn traces() -> impl Layer<Registry> {
     let layer = tracing_opentelemetry::layer()
         .with_tracer(RequestTracer)
         .with_location(false)

@@ -14,6 +14,7 @@ use opentelemetry::{KeyValue, StringValue};
 use opentelemetry_semantic_conventions::metric::RPC_SERVER_CALL_DURATION;
 use tokio::time::Instant;
 use tonic::Code;
+use tracing::Instrument as _;
 
 use super::{RequestRate, Span, Telemetry, names};
 use crate::base::status::{code_name, is_server_error};
@@ -80,7 +81,8 @@ impl Requests {
             method: method.into(),
             started: Instant::now(),
             responded: None,
-            span: Span::default(),
+            span: tracing::Span::none(),
+            context: Span::default(),
             has_ended: false,
         }
     }
@@ -93,7 +95,8 @@ pub struct ServedRequest {
     method: StringValue,
     started: Instant,
     responded: Option<Instant>,
-    span: Span,
+    span: tracing::Span,
+    context: Span,
     has_ended: bool,
 }
 
@@ -103,23 +106,33 @@ impl ServedRequest {
     #[must_use]
     pub fn traced(mut self, parent: Span, connection: &RequestRate) -> Self {
         let telemetry = &self.requests.0.telemetry;
-        self.span = if telemetry.providers.traces.is_some() {
+        (self.span, self.context) = if telemetry.providers.traces.is_some() {
             let caller = connection.count(self.started);
             telemetry.call_span(self.method.as_str(), parent, caller, self.started)
         } else {
-            parent
+            (tracing::Span::none(), parent)
         };
         self
     }
 
-    /// Returns the request's span, which is the parent of the work that it causes.
-    pub fn span(&self) -> &Span {
-        &self.span
+    /// Returns the request's span. It is disabled unless the request is sampled.
+    pub fn span(&self) -> tracing::Span {
+        self.span.clone()
     }
 
-    /// Takes the span, for a protocol whose spans don't follow the conventions for RPCs.
-    pub(super) fn take_span(&mut self) -> Span {
-        std::mem::take(&mut self.span)
+    /// Returns the context that the request passes on, whether or not it is sampled.
+    pub fn context(&self) -> &Span {
+        &self.context
+    }
+
+    /// Runs the request's handler in its span and its context.
+    pub fn scope<F: Future>(&self, handler: F) -> impl Future<Output = F::Output> + use<F> {
+        self.context.scope(handler).instrument(self.span())
+    }
+
+    /// Takes the context, for a protocol whose spans don't follow the conventions for RPCs.
+    pub(super) fn take_context(&mut self) -> Span {
+        std::mem::take(&mut self.context)
     }
 
     /// Notes that the response is complete, for a server that learns the caller's span only
@@ -171,24 +184,62 @@ impl ServedRequest {
         } else {
             shared.duration.record(seconds, &attributes());
         }
-        let span = std::mem::take(&mut self.span);
-        if !span.is_sampled() {
+        if !self.context.is_sampled() {
             return;
         }
         for attribute in attributes() {
-            span.set_attribute(attribute.key, attribute.value);
+            self.context.set_attribute(attribute.key, attribute.value);
         }
         if let Some(reason) = failure {
-            span.fail(reason.to_string());
+            self.context.fail(reason.to_string());
         }
-        if self.responded.is_some() {
-            span.end_at(SystemTime::now() - responded.elapsed());
-        }
+        // Otherwise the span would end when its handler was last polled, which is too early for a
+        // request that waits in a queue, and too late if the handler has spawned a task.
+        self.context.end_at(SystemTime::now() - responded.elapsed());
     }
 }
 
 impl Drop for ServedRequest {
     fn drop(&mut self) {
         self.end("CANCELLED", None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testing::collector::Collector;
+    use tracing::{error, info_span};
+    use tracing_subscriber::layer::SubscriberExt as _;
+
+    use super::*;
+    use crate::base::settings::Environment;
+    use crate::client::channel::Connector;
+    use crate::telemetry::log_output;
+
+    #[tokio::test]
+    async fn current_span_of_a_handler_is_its_request() {
+        let collector = Collector::start();
+        let endpoint = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT".to_owned(), collector.url());
+        let environment = Environment::from_iter([endpoint]);
+        let common = environment.read().unwrap();
+        let telemetry = Telemetry::start("test", &common, &environment, &Connector::new(None));
+        let requests = Requests::new(&Arc::new(telemetry.unwrap()), "grpc");
+        let subscriber = tracing_subscriber::registry().with(log_output::traces());
+        let _default = tracing::subscriber::set_default(subscriber);
+
+        let request = requests.start("Put").traced(Span::default(), &RequestRate::default());
+        let trace = request.context().ids().unwrap().0.to_string();
+        let handler = async {
+            error!("the disk has failed");
+            tokio::spawn(async { drop(info_span!("task")) }.in_current_span()).await
+        };
+        request.scope(handler).await.unwrap();
+        request.succeed();
+
+        let (spans, _) = collector.until(&trace, |spans| spans.to_vec().try_into().ok()).await;
+        let [task, server]: [_; 2] = spans;
+        assert_eq!((&*task.name, &task.parent), ("task", &server.id));
+        assert_eq!((&*server.name, server.kind.as_str_name()), ("Put", "SPAN_KIND_SERVER"));
+        assert!(server.error.is_some());
     }
 }
