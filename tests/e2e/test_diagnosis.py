@@ -1,5 +1,6 @@
 """Breaks one process at a time under the console's example traffic, and finds that process from
-nothing but Prometheus's alerts and the spans that rotel has received."""
+nothing but Prometheus's alerts and the spans that rotel has received. The faults are the injected
+ones, which must look like the real faults of test_drill.py."""
 
 import collections
 import json
@@ -10,12 +11,12 @@ from support import cli, prometheus, rotel, topology
 from support.fixtures import each_system
 from support.wait import wait_until
 
-# For each fault: the command that injects it, the one that ends it, and the alerts that it raises.
+# For each fault: the command that injects it, the one that ends it, and the alert that it raises.
 FAULTS = [
-    ("fault delay {} --min-ms 400 --max-ms 400", "fault heal", {"ProcessSlow"}),
-    ("fault partition {}", "fault heal", {"ProcessUnreachable"}),
-    ("fault pause {}", "fault heal", {"ProcessUnreachable", "ProcessDown"}),
-    ("kill {} --for 600", "start {}", {"ProcessUnreachable", "ProcessDown"}),
+    ("fault delay {} --min-ms 400 --max-ms 400", "fault heal", "ProcessSlow"),
+    ("fault partition {}", "fault heal", "ProcessUnreachable"),
+    ("fault pause {}", "fault heal", "ProcessDown"),
+    ("kill {} --for 600", "start {}", "ProcessDown"),
 ]
 # The victim is normally the process that receives the most hops. The overlay's is a team leader,
 # because its faults also cut off a healthy worker, which must not get the blame.
@@ -29,13 +30,6 @@ SLOW_SECONDS = 0.25
 def processes() -> set[str]:
     services = json.loads(cli.ensemble("ps", "--json"))["services"]
     return {each["service"] for each in services} - {"console"}
-
-
-def alerts(url: str, since: float) -> list[dict[str, str]]:
-    """The labels of all alerts that have fired since a point in time."""
-    query = f'ALERTS{{alertstate="firing"}}[{int((time.time() - since) * 1000) + 1}ms]'
-    results = prometheus.fetch(f"{url}/api/v1/query", query=query)["data"]["result"]
-    return [result["metric"] for result in results]
 
 
 def hops_by_link(url: str, spans: list[rotel.Span], since: float) -> dict[tuple, list]:
@@ -76,8 +70,8 @@ def blamed_by_traces(url: str, spans: list[rotel.Span], since: float, is_slow: b
 
 def is_healthy(url: str) -> bool:
     """Asserts that no alert about a process or a link is even pending."""
-    query = 'ensemble:link_ok == 0 or ALERTS{process!=""}'
-    problems = prometheus.series(url, query, "{{alertname}} {{check}} {{reporter}} {{peer}}")
+    query = 'ensemble:link_ok == 0 or ALERTS{severity="critical"}'
+    problems = prometheus.select(url, query)
     assert not problems
     return True
 
@@ -93,19 +87,16 @@ def shows_every_process(url: str, names: set[str]) -> bool:
     return True
 
 
-def diagnose(url: str, spans, victim: str, fault: tuple, is_alone: bool) -> None:
+def diagnose(url: str, spans, victim: str, fault: tuple[str, str, str]) -> None:
     inject, repair, expected = fault
-    if is_alone:
-        # To Prometheus, a job without a live target is a system that isn't running.
-        expected = expected - {"ProcessDown"}
     inject = inject.format(victim)
     since = time.time()
     cli.ensemble(*inject.split())
 
     def is_found() -> bool:
-        fired = alerts(url, since)
-        assert expected <= {each["alertname"] for each in fired if each.get("process") == victim}
-        is_slow = "ProcessSlow" in expected
+        fired = prometheus.alerts(url, since)
+        assert expected in {each["alertname"] for each in fired if each.get("process") == victim}
+        is_slow = expected == "ProcessSlow"
         if victim.startswith("chord") and inject.startswith("kill"):
             # The ring closes as soon as a link breaks. The node that takes over names the dead one.
             reasons = [span.error for span in spans() if span.error and span.start >= since]
@@ -128,9 +119,10 @@ def diagnose(url: str, spans, victim: str, fault: tuple, is_alone: bool) -> None
             lambda: sum(span.instance == victim and span.start > healed for span in spans()) > 10,
             interval=0.5,
         )
-    fired = alerts(url, since)
+    fired = prometheus.alerts(url, since)
     print(f"{inject}: {time.time() - since:.0f} s, {[each['alertname'] for each in fired]}")
-    assert [each for each in fired if each.get("process", victim) != victim] == [], inject
+    critical = [each for each in fired if each["severity"] == "critical"]
+    assert [(each["alertname"], each.get("process")) for each in critical] == [(expected, victim)]
 
 
 @each_system(smoke=["overlay"])
@@ -144,12 +136,12 @@ def test_alerts_and_traces_name_the_faulty_process(exported_spans, tmp_path, sys
         wait_until("all links are up", lambda: is_healthy(url), interval=0.5)
         hops = wait_until("requests are traced", lambda: rotel.hops(exported_spans()))
         assert [span for span in exported_spans() if span.error is not None] == []
-        assert alerts(url, started) == []
+        assert prometheus.alerts(url, started) == []
 
         [(busiest, _)] = collections.Counter(span.instance for _, span in hops).most_common(1)
         for victim in filter(None, [VICTIMS.get(system, busiest), WORKERS.get(system)]):
             for fault in FAULTS:
-                diagnose(url, exported_spans, victim, fault, is_alone=len(names) == 1)
+                diagnose(url, exported_spans, victim, fault)
         assert [span for span in exported_spans() if span.error == ""] == [], "no reason is given"
 
 
@@ -164,7 +156,7 @@ def test_no_alert_fires_in_ten_minutes_of_healthy_traffic(docker, tmp_path, monk
         wait_until("every process reports work", lambda: shows_every_process(url, names), 5)
         for _ in range(60):
             time.sleep(10)
-            assert alerts(url, started) == []
+            assert prometheus.alerts(url, started) == []
         # Silence proves nothing if the traffic has stopped or a rule cannot be evaluated.
         assert shows_every_process(url, names)
         groups = prometheus.fetch(f"{url}/api/v1/rules")["data"]["groups"]

@@ -146,7 +146,7 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     let shutdown = std::mem::take(&mut chassis.shutdown);
     let (inbox, receiver) = Inbox::new();
     let peers = peers(&chassis, &config, &topology, me, inbox.clone())?;
-    let metrics = Arc::new(Metrics::new(&chassis.telemetry.meter()));
+    let metrics = Arc::new(Metrics::new(&chassis.telemetry.meter(), info.host));
     let service = Service {
         me,
         topology: topology.clone(),

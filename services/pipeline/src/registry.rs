@@ -94,6 +94,7 @@ impl Registry {
     ) -> anyhow::Result<Self> {
         Directory::create(directory.as_ref())
             .with_context(|| format!("cannot open the directory {directory}"))?;
+        chassis::telemetry::report_disk_space(directory.as_ref());
         let file = PathBuf::from(directory).join("registry.json");
         let lock = FileLock::try_acquire(&file.with_extension("lock"));
         let lock = lock.with_context(|| format!("cannot write to the directory {directory}"))?;

@@ -275,6 +275,7 @@ async fn lock_file(path: &Path) -> anyhow::Result<FileLock> {
     if let Some(directory) = path.parent() {
         chassis::trust::create_directory(directory, 0o700)
             .context("cannot use the database's directory")?;
+        chassis::telemetry::report_disk_space(directory);
     }
     // Commands and output may contain secrets. SQLite gives its other files the same mode.
     if !path.exists() {

@@ -34,6 +34,7 @@ impl Storage {
         machines: &str,
     ) -> anyhow::Result<(Self, Option<Record>)> {
         Directory::create(directory).with_context(|| directory.display().to_string())?;
+        chassis::telemetry::report_disk_space(directory);
         let path = directory.join(format!("{name}.round"));
         let lock = FileLock::try_acquire(&path.with_extension("lock"));
         let lock = lock.with_context(|| directory.display().to_string())?.with_context(|| {

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use chassis::platform::{file_mode, free_space, is_own, no_follow, open_directory, set_file_mode};
+use chassis::platform::{disk_space, file_mode, is_own, no_follow, open_directory, set_file_mode};
 use chassis::trust::create_possibly_shared_directory;
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
@@ -87,7 +87,7 @@ impl RootDirectory {
 
     /// Returns the free space of the file system, in bytes.
     pub(crate) fn free(&self) -> io::Result<u64> {
-        free_space(&self.0)
+        Ok(disk_space(&self.0)?.free)
     }
 }
 

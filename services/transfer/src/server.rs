@@ -152,6 +152,7 @@ impl Server {
         let path = directory.display();
         let root = RootDirectory::open(directory)
             .with_context(|| format!("cannot store files in {path}; set TRANSFER_DIRECTORY"))?;
+        chassis::telemetry::report_disk_space(directory);
         let endpoint = Endpoint::new(socket, key, Side::Server)?;
         let view = View { port, limit: limits.sessions, ..View::default() };
         let handle = Handle {

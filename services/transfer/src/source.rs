@@ -8,7 +8,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::time::Instant;
 
-use chassis::platform::{FileExt as _, change_stamp, free_space};
+use chassis::platform::{FileExt as _, change_stamp, disk_space};
 
 /// Above this rate in bytes per second, a second read would delay the transfer, so it happens only
 /// if the file's change stamp differs.
@@ -67,7 +67,7 @@ pub(crate) fn spool(stream: impl Read) -> io::Result<File> {
     let directory = chassis::trust::resolve_file(&std::env::temp_dir())?;
     let mut file = tempfile::NamedTempFile::new_in(&directory)?.into_file();
     // An endless stream must not fill the disk.
-    let limit = free_space(&directory)? / 10 * 9;
+    let limit = disk_space(&directory)?.free / 10 * 9;
     if io::copy(&mut stream.take(limit), &mut file)? == limit {
         return Err(io::Error::other(format!(
             "a stream must first be copied to {}, which only has room for {limit} bytes; set \

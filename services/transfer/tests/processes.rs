@@ -438,7 +438,8 @@ async fn handshakes_alone_take_neither_disk_nor_sessions() {
     let server = Server::start(&[("TRANSFER_SESSIONS", "4"), ("TRANSFER_RESERVE_MIB", "0")]);
     server.client().list("").expect("it serves");
     // Together they announce more than the disk has.
-    let size = (chassis::platform::free_space(&server.path("")).expect("a disk") / 2).min(1 << 35);
+    let size =
+        (chassis::platform::disk_space(&server.path("")).expect("a disk").free / 2).min(1 << 35);
     for number in 0..20 {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let start = format!("s|0|{number}|{size}");

@@ -23,6 +23,37 @@ MTU = 1500
 
 
 @contextlib.contextmanager
+def tun_device(name: str):
+    """Creates a TUN device in this thread's namespace, and yields its file descriptor."""
+    device = os.open("/dev/net/tun", os.O_RDWR)
+    try:
+        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI))
+        yield device
+    finally:
+        os.close(device)
+
+
+@contextlib.contextmanager
+def relay(routes: dict[int, int], delay: float):
+    """Passes each device's packets on to another one after `delay` seconds."""
+    loop = asyncio.new_event_loop()
+
+    def carry(source: int, destination: int) -> None:
+        loop.call_later(delay, os.write, destination, os.read(source, MTU))
+
+    for source, destination in routes.items():
+        loop.add_reader(source, carry, source, destination)
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        yield
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
+
+
+@contextlib.contextmanager
 def machine(name: str, address: str, megabits: int):
     """Creates a namespace, and yields the file descriptor of its only network device."""
     with contextlib.ExitStack() as cleanup:
@@ -30,9 +61,7 @@ def machine(name: str, address: str, megabits: int):
         topology.run("ip", "netns", "delete", name, check=False)
         topology.run("ip", "netns", "add", name)
         cleanup.callback(topology.run, "ip", "netns", "delete", name)
-        device = os.open("/dev/net/tun", os.O_RDWR)
-        cleanup.callback(os.close, device)
-        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI))
+        device = cleanup.enter_context(tun_device(name))
         topology.run("ip", "link", "set", name, "netns", name)
         topology.run("ip", "-n", name, "address", "add", f"{address}/24", "dev", name)
         topology.run("ip", "-n", name, "link", "set", name, "up", "mtu", str(MTU))
@@ -44,7 +73,7 @@ def machine(name: str, address: str, megabits: int):
 
 @contextlib.contextmanager
 def inside(name: str):
-    """Moves this thread into a namespace for the duration of a `with` block."""
+    """Moves this thread into the namespace with this name or path during a `with` block."""
     setns = ctypes.CDLL(None).setns
     with (
         pathlib.Path("/proc/thread-self/ns/net").open() as own,
@@ -66,15 +95,24 @@ def connect(addresses: dict[str, str], *, megabits: int, round_trip: float):
             cleanup.enter_context(machine(name, address, megabits))
             for name, address in addresses.items()
         )
-        loop = cleanup.enter_context(contextlib.closing(asyncio.new_event_loop()))
+        with relay({first: second, second: first}, round_trip / 2):
+            yield
 
-        def carry(source: int, destination: int) -> None:
-            loop.call_later(round_trip / 2, os.write, destination, os.read(source, MTU))
 
-        loop.add_reader(first, carry, first, second)
-        loop.add_reader(second, carry, second, first)
-        relay = threading.Thread(target=loop.run_forever)
-        relay.start()
-        cleanup.callback(relay.join)
-        cleanup.callback(loop.call_soon_threadsafe, loop.stop)
-        yield
+@contextlib.contextmanager
+def delayed(pid: int, address: str, delay: float):
+    """Delays the packets that a container sends from its address. They take a detour through a TUN
+    device, and are then forwarded as if they had come from another machine."""
+    with contextlib.ExitStack() as cleanup:
+        with inside(f"/proc/{pid}/ns/net"):
+            device = cleanup.enter_context(tun_device("delay"))
+            for setting in ["forwarding=1", "accept_local=1", "rp_filter=0"]:
+                names = [f"net.ipv4.conf.{name}.{setting}" for name in ["all", "delay"]]
+                topology.run("sysctl", "-w", *names)
+            topology.run("ip", "link", "set", "delay", "up", "mtu", str(MTU))
+            topology.run(
+                "ip", "route", "add", "default", "dev", "delay", "src", address, "table", "9"
+            )
+            topology.run("ip", "rule", "add", "iif", "lo", "table", "9")
+        with relay({device: device}, delay):
+            yield

@@ -5,6 +5,7 @@ import json
 import math
 import pathlib
 import re
+import time
 import urllib.parse
 import urllib.request
 
@@ -17,16 +18,22 @@ RULES = ROOT / "docker/alerts.yaml"
 
 
 @contextlib.contextmanager
-def running(directory: pathlib.Path, speedup: int = 1):
-    """Yields the URL of a Prometheus that scrapes local processes at their default ports. All
-    durations in its configuration and rules are divided by `speedup`, down to one second."""
+def running(directory: pathlib.Path, speedup: int = 1, hosts: dict[str, str] | None = None):
+    """Yields the URL of a Prometheus that scrapes processes at their default ports. `hosts` has the
+    address of each container, if the processes aren't local. All durations in the configuration and
+    the rules are divided by `speedup`, down to one second."""
+
+    def locate(target: re.Match) -> str:
+        # The system of any other container isn't running, and nothing listens on port 1.
+        address = hosts.get(target[1]) if hosts else "127.0.0.1"
+        return f'"{address}:{target[2]}"' if address else '"127.0.0.1:1"'
 
     def shorten(duration: re.Match) -> str:
         seconds = int(duration[1]) * {"s": 1, "m": 60, "h": 3600}[duration[2]]
         return f"{math.ceil(seconds / speedup)}s"
 
     for file in CONFIG, RULES:
-        text = re.sub(r'"[\w-]+:(?=\d)', '"127.0.0.1:', file.read_text())
+        text = re.sub(r'"([\w-]+):(\d+)"', locate, file.read_text())
         (directory / file.name).write_text(re.sub(r"\b(\d+)([smh])\b", shorten, text))
     address = f"127.0.0.1:{programs.free_port()}"
     options = [f"--config.file={CONFIG.name}", "--storage.tsdb.path=data"]
@@ -40,6 +47,16 @@ def fetch(url: str, **parameters: str) -> dict:
     query = urllib.parse.urlencode(parameters)
     with urllib.request.urlopen(f"{url}?{query}", timeout=TIMEOUT) as body:
         return json.load(body)
+
+
+def select(url: str, query: str) -> list[dict[str, str]]:
+    """The labels of each series that a query returns."""
+    return [each["metric"] for each in fetch(f"{url}/api/v1/query", query=query)["data"]["result"]]
+
+
+def alerts(url: str, since: float) -> list[dict[str, str]]:
+    """The labels of all alerts that have fired since a point in time."""
+    return select(url, f'ALERTS{{alertstate="firing"}}[{int((time.time() - since) * 1000) + 1}ms]')
 
 
 def series(url: str, expression: str, legend: str) -> dict[str, float]:
@@ -56,12 +73,13 @@ def series(url: str, expression: str, legend: str) -> dict[str, float]:
 
 
 def dashboard(url: str, name: str) -> dict[str, dict[str, float]]:
-    """The values in each panel of a dashboard. Every query must return data."""
+    """The values in each panel of a dashboard, for a Prometheus with one cluster. Every query must
+    return data."""
     shown: dict[str, dict[str, float]] = {}
     file = ROOT / f"docker/grafana/dashboards/{name}.json"
     for panel in json.loads(file.read_text())["panels"]:
         for target in panel["targets"]:
-            values = series(url, target["expr"], target["legendFormat"])
+            values = series(url, target["expr"], target["legendFormat"].split("/")[-1])
             assert values, f"{panel['title']}: no data for {target['expr']}"
             shown.setdefault(panel["title"], {}).update(values)
     return shown

@@ -39,6 +39,7 @@ impl RegistryStorage {
     pub(crate) fn open(directory: &Path, address: &str, id_space: IdSpace) -> anyhow::Result<Self> {
         Directory::create(directory)
             .with_context(|| format!("cannot open the directory {}", directory.display()))?;
+        chassis::telemetry::report_disk_space(directory);
         let address = file_name(address);
         let path = directory.join(format!("{address}-m{}.ids", id_space.bits()));
         // Registries may share the default directory. In its own, a registry can also move.

@@ -2,6 +2,7 @@
 //! a collector or a console, it also exports traces, metrics and logs over OTLP.
 //!
 //! - `call_counts.rs`: counts the gRPC calls that have started and ended.
+//! - `disk_space.rs`: how full the disk with this process's data is.
 //! - `escape.rs`: makes a peer's bytes safe to show.
 //! - `events.rs`: events that a role publishes to observers.
 //! - `export.rs`: exports over OTLP, with backoff while the collector is down.
@@ -20,6 +21,7 @@
 //! - `view_metrics.rs`: derives metrics from a protocol's view.
 
 pub(crate) mod call_counts;
+mod disk_space;
 pub(crate) mod escape;
 pub(crate) mod events;
 mod export;
@@ -53,6 +55,7 @@ use serde_json::Value;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+pub use self::disk_space::report_disk_space;
 use self::export::Providers;
 pub use self::export::settings::warnings;
 pub(crate) use self::http_requests::OverTls;
@@ -112,8 +115,9 @@ impl Telemetry {
         let providers = Providers::start(role, common, environment, connector, metrics)?;
         let meter = providers.metrics.meter("ensemble");
         observed::observe_process(&meter);
+        disk_space::export(&meter);
         let reachability = Reachability::default();
-        reachability.export(&meter);
+        reachability.export(&meter, &providers.instance);
         if let Some(provider) = &providers.traces {
             // A process starts its telemetry only once.
             let _ = span::TRACER.set(BoxedTracer::new(Box::new(provider.tracer("ensemble"))));

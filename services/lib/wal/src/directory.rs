@@ -37,6 +37,7 @@ impl Directory {
     pub fn open(path: &Path, advice: Advice) -> anyhow::Result<Self> {
         let failed = || format!("cannot open data directory {}", path.display());
         let entries = disk::Directory::create(path).with_context(failed)?;
+        chassis::telemetry::report_disk_space(path);
         let lock = disk::FileLock::try_acquire(&path.join(LOCK_FILE)).with_context(failed)?;
         let Some(lock) = lock else {
             bail!(

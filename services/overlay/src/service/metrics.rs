@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use chassis::telemetry::lost_messages;
+use chassis::telemetry::{lost_messages, observe};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Meter};
 use overlay_protocol::{Reason, Report, Totals, View};
@@ -25,7 +25,12 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn new(meter: &Meter) -> Self {
+    /// `host` is the number of this process's host in the topology.
+    pub(crate) fn new(meter: &Meter, host: u32) -> Self {
+        let labels = [KeyValue::new("overlay_host", format!("host-{host}"))];
+        let about =
+            "Names the host of this process, so that an alert can name a link between hosts.";
+        observe(meter, "ensemble.overlay.host_info", about, move |info| info.observe(1.0, &labels));
         let gauge = |name, about| meter.u64_gauge(name).with_description(about).build();
         let counter = |name, about| meter.u64_counter(name).with_description(about).build();
         let queue_wait = meter.f64_gauge("ensemble.overlay.queue.wait").with_unit("s");

@@ -73,6 +73,9 @@ fn read(path: &Path) -> io::Result<(Vec<String>, Vec<Report>)> {
 impl Worker {
     /// Takes over the results that the last process has left beside its session file.
     pub(super) fn open_spool(&mut self, session_file: &Path) {
+        if let Some(directory) = session_file.parent() {
+            chassis::telemetry::report_disk_space(directory);
+        }
         let path = session_file.with_added_extension("results");
         match read(&path) {
             Ok((sessions, reports)) => {

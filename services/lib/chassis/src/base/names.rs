@@ -30,6 +30,14 @@ pub const VIEW: &str = "ensemble.view";
 pub const PEER_REACHABLE: &str = "ensemble.peer.reachable";
 /// Gauge: the latest round trip to a reachable `peer`.
 pub const PEER_ROUND_TRIP: &str = "ensemble.peer.round_trip_seconds";
+/// Counter: the round trips to a `peer` that were measured.
+pub const PEER_PINGS: &str = "ensemble.peer.pings_total";
+/// Counter: those of them that took much longer than the ones before, as when a packet is lost.
+pub const PEER_LATE_PINGS: &str = "ensemble.peer.late_pings_total";
+/// Gauge: the free space on the disk that holds this process's data.
+pub const DISK_FREE: &str = "ensemble.disk.free_bytes";
+/// Gauge: the size of that disk.
+pub const DISK_SIZE: &str = "ensemble.disk.size_bytes";
 /// Gauge: 1 while this process's disk does not respond.
 pub const DISK_STALLED: &str = "ensemble.disk.stalled";
 /// Counter: messages dropped because the link to a peer was full.

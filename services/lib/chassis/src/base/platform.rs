@@ -71,3 +71,12 @@ pub(crate) fn process_collector() -> Option<std::sync::Arc<dyn prometheus::core:
     #[cfg(not(target_os = "linux"))]
     None
 }
+
+/// The space on a disk, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// How much this user can still write.
+    pub free: u64,
+    /// The size of the file system.
+    pub size: u64,
+}

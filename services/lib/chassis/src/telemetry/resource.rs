@@ -12,6 +12,7 @@ use opentelemetry_semantic_conventions::resource::{
 
 use super::export::settings::parse_pairs;
 use super::names;
+use crate::base::advice::{self, DEFAULT_CLUSTER, DEFAULT_PROJECT, Runtime};
 use crate::base::platform::host_name;
 use crate::base::settings::{CommonSettings, Environment};
 
@@ -21,7 +22,7 @@ pub(super) fn describe(role: &str, common: &CommonSettings, environment: &Enviro
     let random = RandomIdGenerator::default().new_span_id();
     let defaults = [
         KeyValue::new(SERVICE_NAME, role.to_owned()),
-        KeyValue::new(SERVICE_NAMESPACE, "ensemble"),
+        KeyValue::new(SERVICE_NAMESPACE, namespace(advice::runtime())),
         KeyValue::new(SERVICE_VERSION, env!("CARGO_PKG_VERSION")),
         KeyValue::new(SERVICE_INSTANCE_ID, format!("{role}-{random}")),
         KeyValue::new(HOST_NAME, host_name(environment)),
@@ -38,6 +39,18 @@ pub(super) fn describe(role: &str, common: &CommonSettings, environment: &Enviro
         .with_attributes(service.map(|name| KeyValue::new(SERVICE_NAME, name)))
         .with_attributes(instance.map(|name| KeyValue::new(SERVICE_INSTANCE_ID, name)))
         .build()
+}
+
+/// Names the cluster, because the processes of two clusters have the same instance ids. A pod gets
+/// its namespace from `OTEL_RESOURCE_ATTRIBUTES`.
+fn namespace(runtime: Runtime) -> String {
+    match runtime {
+        Runtime::Supervisor { cluster } if cluster != DEFAULT_CLUSTER => cluster,
+        Runtime::Compose { project } => project,
+        Runtime::Supervisor { .. } | Runtime::ByHand { .. } | Runtime::Kubernetes => {
+            DEFAULT_PROJECT.to_owned()
+        }
+    }
 }
 
 #[cfg(test)]

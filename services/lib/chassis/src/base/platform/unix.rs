@@ -18,7 +18,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::net::TcpSocket;
 use tokio::signal::unix::{Signal as SignalStream, SignalKind, signal};
 
-use super::{Control, Signal, StopSignal};
+use super::{Control, DiskSpace, Signal, StopSignal};
 use crate::base::settings::Environment;
 
 /// The shell for command lines.
@@ -308,8 +308,9 @@ pub fn write_vectored_at(file: &File, buffers: &[IoSlice<'_>], offset: u64) -> i
     Ok(rustix::io::pwritev(file, buffers, offset)?)
 }
 
-/// Bytes that can be written to the disk of this path.
-pub fn free_space(path: &Path) -> io::Result<u64> {
+/// Measures the disk that holds this directory.
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let disk = rustix::fs::statvfs(path)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    Ok(DiskSpace { free: bytes(disk.f_bavail), size: bytes(disk.f_blocks) })
 }

@@ -17,7 +17,7 @@ use tokio::signal::windows::{
 use win32job::{ExtendedLimitInfo, Job};
 use winsafe::{HPROCESS, co};
 
-use super::{Control, Signal, StopSignal};
+use super::{Control, DiskSpace, Signal, StopSignal};
 use crate::base::settings::Environment;
 
 /// The shell for command lines.
@@ -276,12 +276,13 @@ pub fn write_vectored_at(file: &File, buffers: &[IoSlice<'_>], offset: u64) -> i
     Ok(length)
 }
 
-/// Bytes that can be written to the disk of this directory.
-pub fn free_space(path: &Path) -> io::Result<u64> {
-    let mut free = 0;
-    winsafe::GetDiskFreeSpaceEx(Some(&path.to_string_lossy()), Some(&mut free), None, None)
+/// Measures the disk that holds this directory.
+pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
+    let mut space = DiskSpace { free: 0, size: 0 };
+    let path = path.to_string_lossy();
+    winsafe::GetDiskFreeSpaceEx(Some(&path), Some(&mut space.free), Some(&mut space.size), None)
         .map_err(io_error)?;
-    Ok(free)
+    Ok(space)
 }
 
 /// Reads and writes at an offset, like the trait of the same name for Linux.
