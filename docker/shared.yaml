@@ -26,7 +26,9 @@ services:
 
   jaeger:
     <<: *container
-    image: jaegertracing/jaeger:2.11.0
+    # Older versions find nothing for `error=true`. Versions after 2.20 drop the search API that
+    # this Grafana uses.
+    image: jaegertracing/jaeger:2.17.0
     # The default of 100,000 traces may not fit into the memory limit.
     command: [--set=extensions.jaeger_storage.backends.some_storage.memory.max_traces=10000]
     ports: ["127.0.0.1:${JAEGER_PORT:-16686}:16686"]

@@ -22,8 +22,8 @@ exporters:
     endpoint: jaeger:4317
     tls:
       insecure: true
-  # `service.name` becomes the label `job`, and `service.instance.id` the label `instance`, so each
-  # node has its own series. The other resource attributes are labels of `target_info`.
+  # The label `job` is `service.namespace`/`service.name`, and `instance` is `service.instance.id`,
+  # so each node has its own series. The other resource attributes are labels of `target_info`.
   prometheus:
     endpoint: 0.0.0.0:8889
     # Three export intervals. By default, a series that has ended keeps its last value for five

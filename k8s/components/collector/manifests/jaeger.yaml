@@ -17,7 +17,7 @@ spec:
     spec:
       containers:
         - name: server
-          image: jaegertracing/jaeger:2.11.0
+          image: jaegertracing/jaeger:2.17.0
           # The default of 100,000 traces may not fit into the memory limit.
           args: [--set=extensions.jaeger_storage.backends.some_storage.memory.max_traces=10000]
           ports:
