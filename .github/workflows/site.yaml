@@ -1,4 +1,4 @@
-# Publishes the course with GitHub Pages. The source of Pages must be "GitHub Actions".
+# Builds the course, and publishes it if GitHub Pages is enabled with the source "GitHub Actions".
 name: site
 
 on:
@@ -19,15 +19,20 @@ jobs:
         with: { persist-credentials: false }
       - uses: ./.github/actions/setup
       - run: scripts/site
-      - uses: actions/upload-pages-artifact@7b1f4a764d45c48632c6b24a0339c27f5614fb0b # v4.0.0
+      - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with: { path: target/site }
+      - if: ${{ !github.event.repository.has_pages }}
+        run: |
+          echo "::notice::The site was built but not published. To publish it, choose the source" \
+            "'GitHub Actions' under Settings > Pages, and start a new run of this workflow."
 
   publish:
     needs: build
+    if: github.event.repository.has_pages
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions: { pages: write, id-token: write }
     environment: { name: github-pages, url: "${{ steps.deploy.outputs.page_url }}" }
     steps:
       - id: deploy
-        uses: actions/deploy-pages@d6db90164ac5ed86f2b6aed7e0febac5b3c0c03e # v4.0.5
+        uses: actions/deploy-pages@cd2ce8fcbc39b97be8ca5fce6e763baed58fa128 # v5.0.0
