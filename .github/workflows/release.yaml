@@ -41,6 +41,7 @@ jobs:
     strategy:
       matrix:
         include:
+          - { machine: ubuntu-24.04, unpack: tar xf ensemble-linux-x86_64.tar.gz }
           - { machine: ubuntu-24.04-arm, unpack: tar xf ensemble-linux-arm64.tar.gz }
           - { machine: macos-latest, unpack: tar xf ensemble-macos-arm64.tar.gz }
           - { machine: windows-latest, unpack: 7z x ensemble-windows-x86_64.zip }
