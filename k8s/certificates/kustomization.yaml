@@ -1,4 +1,6 @@
 # Lets cert-manager create and renew the secrets of the component `tls`.
+components:
+  - ../components/fixed-names
 resources:
   - authority.yaml
   - certificates.yaml

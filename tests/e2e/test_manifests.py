@@ -40,6 +40,26 @@ def test_quorum_members_restart_further_apart_than_dns_caches_last(system):
     assert until_ready + workload["spec"].get("minReadySeconds", 0) + until_stopped > 30
 
 
+@pytest.mark.parametrize(
+    "name", ["chord", "gossip", "multicast", "raft", "tasks-master", "tokenring"]
+)
+def test_drain_evicts_one_replica_at_a_time(name):
+    resources = manifests.render(pathlib.Path("k8s/overlays", name.removesuffix("-master")))
+    (budget,) = manifests.of_kind(resources, "PodDisruptionBudget")
+    (workload,) = manifests.selected(resources, budget["spec"]["selector"]["matchLabels"])
+    assert workload["metadata"]["name"] == name
+    # With `minAvailable` instead, a system that is scaled down to one pod would block the drain.
+    assert budget["spec"]["maxUnavailable"] == 1
+
+
+@pytest.mark.parametrize("field", ["namePrefix", "nameSuffix"])
+def test_renaming_fails_with_a_clear_message(field):
+    others = map(pathlib.Path, ["k8s/certificates", "k8s/components/collector/manifests"])
+    for directory in [*manifests.overlays(), *others]:
+        with pytest.raises(RuntimeError, match=f"Ensemble does not support {field}"):
+            manifests.kustomize(directory, **{field: "staging"})
+
+
 def test_only_raft_and_the_console_have_their_own_certificates():
     secrets = {
         workload["metadata"]["name"]: volume["secret"]["secretName"]

@@ -4,6 +4,7 @@ components:
 resources:
   - statefulset.yaml
   - services.yaml
+  - budget.yaml
   - network-policy.yaml
 labels:
   - pairs:

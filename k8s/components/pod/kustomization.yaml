@@ -2,6 +2,8 @@
 # of a base must have the name `role`.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
+components:
+  - ../fixed-names
 labels:
   - pairs:
       app.kubernetes.io/part-of: ensemble

@@ -41,13 +41,14 @@ def render(overlay: pathlib.Path, *components: str) -> list[dict]:
 
 
 @functools.cache
-def kustomize(overlay: pathlib.Path, *components: str) -> str:
-    """The YAML of an overlay with these components."""
+def kustomize(overlay: pathlib.Path, *components: str, **fields: str) -> str:
+    """The YAML of an overlay with these components, and these other fields of a kustomization."""
     with tempfile.TemporaryDirectory() as directory:
         root = os.path.relpath(topology.ROOT, os.path.realpath(directory))
         kustomization = {
             "resources": [f"{root}/{overlay}"],
             "components": [f"{root}/k8s/components/{each}" for each in components],
+            **fields,
         }
         pathlib.Path(directory, "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         return topology.run(f"{sys.prefix}/bin/kubectl", "kustomize", directory)
@@ -238,7 +239,11 @@ def rule_problems(resources: list[dict]) -> list[str]:
     for workload in workloads(resources):
         template = pod(workload)
         found += [f"{name_of(workload)}: {it}" for it in pod_problems(template)]
-        claims = {it["metadata"]["name"] for it in workload["spec"].get("volumeClaimTemplates", [])}
+        claim_templates = workload["spec"].get("volumeClaimTemplates", [])
+        # The API server adds these fields, and Argo CD then reports a difference.
+        if not all({"apiVersion", "kind"} <= it.keys() for it in claim_templates):
+            found.append(f"{name_of(workload)}: a claim template lacks apiVersion or kind")
+        claims = {it["metadata"]["name"] for it in claim_templates}
         volumes = claims | {it["name"] for it in template.get("volumes", [])}
         for container in template["containers"]:
             name = f"{name_of(workload)}: container {container['name']}"

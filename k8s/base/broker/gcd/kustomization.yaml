@@ -2,7 +2,10 @@ components:
   - ../../../components/pod
 resources:
   - ../worker
-nameSuffix: -gcd
+patches:
+  - target: {name: broker}
+    patch: |-
+      - {op: replace, path: /metadata/name, value: broker-gcd}
 images:
   - name: localhost/ensemble/broker-worker
     newName: localhost/ensemble/broker-gcd

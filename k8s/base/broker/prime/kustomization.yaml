@@ -2,7 +2,10 @@ components:
   - ../../../components/pod
 resources:
   - ../worker
-nameSuffix: -prime
+patches:
+  - target: {name: broker}
+    patch: |-
+      - {op: replace, path: /metadata/name, value: broker-prime}
 images:
   - name: localhost/ensemble/broker-worker
     newName: localhost/ensemble/broker-prime

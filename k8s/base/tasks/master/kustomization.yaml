@@ -3,6 +3,7 @@ components:
 resources:
   - deployment.yaml
   - services.yaml
+  - budget.yaml
   - network-policy.yaml
 labels:
   - pairs:

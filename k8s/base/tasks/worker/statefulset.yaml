@@ -77,7 +77,9 @@ spec:
             secretName: tasks-secrets
             optional: true
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]

@@ -1,4 +1,6 @@
 # In a component, these labels and patches would also apply to the systems beside it.
+components:
+  - ../../fixed-names
 resources:
   - collector.yaml
   - jaeger.yaml
