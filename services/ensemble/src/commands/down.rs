@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -74,10 +75,17 @@ async fn stop(
     };
     let targets: Vec<_> = arguments.targets.iter().map(whole).collect();
     let verb = if arguments.volumes { "down --volumes" } else { "down" };
+    // Someone who has data in this cluster means that data, and not a Compose project's.
+    let point_to_containers = async |targets: &[String]| {
+        if arguments.volumes && !volumes_of(targets, context, directory)?.is_empty() {
+            return Ok(());
+        }
+        containers::reject(context, verb, targets).await
+    };
     let mut out = io::stdout();
     // Only a running process holds the lock.
     let Some(pid) = directory.holder()? else {
-        containers::reject(context, verb, &targets).await?;
+        point_to_containers(&targets).await?;
         temporary::remove_leftovers(directory).await?;
         let others = context.other_clusters().map(|others| format!("; {others}"));
         writeln!(out, "the cluster is not running{}", others.unwrap_or_default())?;
@@ -96,7 +104,7 @@ async fn stop(
     let mut present = Vec::new();
     for (name, target) in arguments.targets.iter().zip(targets) {
         if systems().any(|system| system == name && !state.systems().contains(system)) {
-            containers::reject(context, verb, &[target]).await?;
+            point_to_containers(&[target]).await?;
             writeln!(out, "{name} is not running")?;
         } else {
             present.push(target);
@@ -120,17 +128,13 @@ async fn stop(
     Ok(names)
 }
 
-/// Deletes the volumes of these systems and services, or of all. It deletes only what the topology
-/// names, because ENSEMBLE_HOME may have other files.
-async fn delete_data(
+/// Returns the existing volumes of these systems and services, or of all. These are only the ones
+/// that the topology names, because ENSEMBLE_HOME may have other files.
+fn volumes_of(
     names: &[String],
     context: &Context,
     directory: &StateDirectory,
-) -> Result<()> {
-    let running = control::state(directory).await?;
-    // If no supervisor is running, the lock keeps `up` from starting with half-deleted data.
-    let can_start = running.is_none() && directory.path().exists();
-    let _lock = if can_start { Some(directory.lock().await?) } else { None };
+) -> Result<BTreeSet<PathBuf>> {
     let topology = context.topology()?;
     let is_named = |service: &str| {
         let names_it = |name: &String| {
@@ -145,10 +149,25 @@ async fn delete_data(
         let of_nodes = directory.volumes_of(scaling).into_iter();
         volumes.extend(of_nodes.filter(|(name, _)| is_named(name)).map(|(_, path)| path));
     }
+    volumes.retain(|volume| volume.exists());
+    Ok(volumes)
+}
+
+/// Deletes the volumes of these systems and services, or of all, unless they are still in use.
+async fn delete_data(
+    names: &[String],
+    context: &Context,
+    directory: &StateDirectory,
+) -> Result<()> {
+    let running = control::state(directory).await?;
+    // If no supervisor is running, the lock keeps `up` from starting with half-deleted data.
+    let can_start = running.is_none() && directory.path().exists();
+    let _lock = if can_start { Some(directory.lock().await?) } else { None };
+    let topology = context.topology()?;
+    let mut volumes = volumes_of(names, context, directory)?;
     for service in running.iter().flat_map(|state| &state.services) {
         topology.volumes_of(&service.service).iter().for_each(|used| _ = volumes.remove(used));
     }
-    volumes.retain(|volume| volume.exists());
     directory.delete_volumes(&volumes)?;
     let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
     match names.collect::<Vec<_>>().join(", ") {

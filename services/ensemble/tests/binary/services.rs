@@ -281,10 +281,15 @@ fn commands_for_containers_name_the_command_of_compose() {
         ("kill raft-1", "kill raft-1"),
         ("start raft-2", "start raft-2"),
         ("down raft", "down"),
+        ("down raft --volumes", "down --volumes"),
     ] {
         let error = sandbox.fail(&words(line), 1);
         assert_eq!(error, format!("ensemble: {}", advice(command)));
     }
+    // The containers' data is not what the owner of a stopped cluster wants to delete.
+    fs::create_dir_all(sandbox.home().join("volumes/raft-1")).unwrap();
+    let deleted = sandbox.succeed(&words("down raft --volumes"));
+    assert!(deleted.ends_with("deleted the volumes raft-1\n"), "{deleted}");
 }
 
 #[test]
