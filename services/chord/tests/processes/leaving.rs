@@ -107,6 +107,22 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
 }
 
 #[tokio::test]
+async fn check_lists_the_ids_whose_majority_was_forgotten() {
+    let mut ring = TestRing::stable(5, 3).await;
+    ring.nodes.kill(2);
+    ring.nodes.kill(3);
+    let forget = format!("forget {} {}", ring.nodes.address(2), ring.nodes.address(3));
+    // This fails until the survivor's lease has expired.
+    until_ok(async || match ring.shell().run(&forget).await.failure {
+        None => Ok(()),
+        Some(failure) => Err(anyhow!("{failure:?}")),
+    })
+    .await;
+    let lines = ring.shell().succeed("check --within 60").await.json;
+    assert!(lines[0]["lost_writes"]["to"].is_number(), "{lines:?}");
+}
+
+#[tokio::test]
 async fn node_that_lost_its_id_hands_over_its_keys_and_exits() {
     // A node gives its id back only during its first lease, so the setup must fit into it.
     let mut ring = TestRing::new(8);

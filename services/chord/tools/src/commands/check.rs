@@ -7,6 +7,7 @@ use chord::client::NodeState;
 use chord_protocol::{Id, IdSpace, Interval, Invariants, Member, View};
 use command::checks::{Guarantee, Verdict};
 use command::{Failure, watch};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::Context;
@@ -145,7 +146,8 @@ fn has_passed(guarantees: &[Guarantee], doubts: &[String]) -> bool {
     doubts.is_empty() && guarantees.iter().all(|guarantee| guarantee.passed == Some(true))
 }
 
-/// Reports the intervals that may have lost writes because an operator forgot their nodes.
+/// Reports the intervals that may have lost writes because an operator forgot their nodes. The
+/// check can still pass, because the operator has accepted that loss and the ring is intact.
 async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
     let session = context.session;
     for (address, state) in snapshot.states() {
@@ -154,7 +156,8 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
         let name = context.name(&state.node);
         for Interval { after, to } in view.damaged {
             let loss = format!("writes to ids ({after}, {to}] may have been lost");
-            session.progress(format!("{name} was told to forget a majority, so {loss}")).await;
+            let text = format!("{name} was told to forget a majority, so {loss}");
+            session.respond(text, json!({ "lost_writes": { "after": after, "to": to } })).await;
         }
     }
 }
