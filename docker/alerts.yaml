@@ -81,23 +81,16 @@ groups:
 
       # ── What a process reports about itself ──
 
-      # A large disk counts as 10 GiB, because a tenth of a terabyte is plenty. The last value is
-      # kept, because a process may exit when its disk is full.
+      # A large disk counts as 10 GiB, because a tenth of a terabyte is plenty. A process may exit
+      # when its disk is full, so its last value counts for as long as its target is down.
       - record: ensemble:disk_free:ratio
         expr: |
           min by (cluster, namespace, process) (
-            last_over_time(ensemble_disk_free_bytes[1h])
+            (ensemble_disk_free_bytes
+              or last_over_time(ensemble_disk_free_bytes[1h])
+                and on (cluster, job, instance) up == 0)
             / clamp_max(last_over_time(ensemble_disk_size_bytes[1h]), 10 * 2 ^ 30)
-            * on (cluster, job, instance) group_left (namespace, process)
-            topk by (cluster, namespace, process) (1, ensemble:process) ^ 0)
-
-      - alert: DiskAlmostFull
-        expr: ensemble:disk_free:ratio < 0.2 >= 0.01
-        for: 30s
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.process }}'s disk is almost full"
-          description: Free some space, or enlarge its volume, before its writes begin to fail.
+            * on (cluster, job, instance) group_left (namespace, process) ensemble:process ^ 0)
 
       - alert: DiskFull
         expr: ensemble:disk_free:ratio < 0.01
@@ -106,6 +99,16 @@ groups:
         annotations:
           summary: "{{ $labels.process }}'s disk is full"
           description: Free some space, or enlarge its volume. Don't delete the process's own files.
+
+      - alert: DiskAlmostFull
+        expr: |
+          ensemble:disk_free:ratio < 0.2 unless on (cluster, namespace, process)
+          ALERTS{alertname="DiskFull", alertstate="firing"}
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.process }}'s disk is almost full"
+          description: Free some space, or enlarge its volume, before its writes begin to fail.
 
       - alert: DiskStalled
         expr: |
@@ -167,14 +170,12 @@ groups:
 
       # ── Processes that others complain about ──
 
-      # If no process of a cluster and job is left, we assume that they were stopped on purpose.
       - alert: ProcessDown
         expr: |
           group by (cluster, namespace, process) ((
               ensemble:host and on (cluster, namespace, peer)
                 ensemble:link_ok{check="reachable"} == 0
-              or ensemble:process and on (cluster, job, instance) up == 0
-                and on (cluster, namespace, job) ensemble:reporter)
+              or ensemble:process and on (cluster, job, instance) up == 0)
             unless on (cluster, namespace, reporter) ensemble:reporter
             unless on (cluster, namespace, process)
               (ensemble:silent_host and on (cluster, namespace, peer_host) ensemble:suspect_hosts))
@@ -233,7 +234,7 @@ groups:
         for: 45s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.process }} is cut off from its peers"
+          summary: "{{ $labels.process }} cannot be reached by its peers"
           description: Check that it runs, and then its firewall, network policies and DNS name.
 
       # A lossy process is also unreachable now and then, which must not restart this alert's clock.
@@ -316,7 +317,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: No Raft node has a leader, so the store rejects writes
-          description: Bring back a majority. `/health` of a node says which nodes it waits for.
+          description: "`/health` of a node says which other nodes it is waiting for."
+
+      - alert: StoreFull
+        expr: |
+          max by (cluster, namespace, ensemble_role) ({__name__=~"ensemble_.+_store_is_full"}
+            * on (cluster, job, instance) group_left (namespace, ensemble_role) ensemble:reporter)
+          == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: A {{ $labels.ensemble_role }} has reached its quota, so it rejects new data
+          description: Delete keys, or raise RAFT_STORE_MIB or CHORD_STORE_MIB.
 
   # All masters of one database report the same values, so each rule takes their maximum.
   - name: ensemble-tasks

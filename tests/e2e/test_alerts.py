@@ -23,6 +23,8 @@ class Cluster:
     cut: str = ""
     # These nodes stop reporting after a minute.
     dead: str = ""
+    # Whether Prometheus still tries to scrape them.
+    keeps_targets: bool = True
     # The Kubernetes node of each.
     hosts: str = "abcd"
     # The name, the labels and the values of more series of node 1.
@@ -55,12 +57,19 @@ CASES = [
     Cluster(["DiskStalled 1"], extra=(("ensemble_disk_stalled", "", "1x60"),)),
     Cluster(["DiskAlmostFull 1"], extra=disk(0.1, 1)),
     Cluster([], extra=disk(50, 1000)),
-    Cluster(["DiskFull 1"], dead="1", extra=disk(0, 1) + RESTARTS),
+    Cluster(["DiskFull 1"], cut=STAR, extra=disk(0, 1) + RESTARTS),
+    Cluster(["StoreFull "], extra=(("ensemble_raft_store_is_full", "", "1x60"),)),
     Cluster(["RaftWithoutLeader "], extra=(("etcd_server_has_leader", "", "0x60"),)),
     Cluster(["RequestsFailing "], extra=((REQUESTS, 'error_type="INTERNAL"', "0+1x60"),)),
     Cluster([], extra=((REQUESTS, 'error_type="UNKNOWN",rpc_system_name="tasks"', "0+1x60"),)),
     Cluster(["TasksMastersDown "], role="task-worker"),
     Cluster(["ProcessDown 1"], links="12", dead="1", role="task-master"),
+]
+# These need Prometheus's own series `up`, which a collector doesn't provide.
+SCRAPED_CASES = [
+    Cluster([f"ProcessDown {node}" for node in "1234"], dead="1234"),
+    Cluster(["DiskFull 1"], dead="1", extra=disk(0, 1)),
+    Cluster([], links="23 34", dead="1", extra=disk(0, 1), keeps_targets=False),
 ]
 HEALTHY = Cluster([], role="task-master", extra=(("etcd_server_has_leader", "", "1x60"),))
 
@@ -92,6 +101,8 @@ def rows(cluster: Cluster, node: str, resource: str):
 def inputs(cluster: Cluster, sources: list, site: str, namespace: str):
     for source, node in itertools.product(sources, "1234"):
         target, resource = source(namespace, node)
+        if source is scraped and node in cluster.dead and cluster.keeps_targets:
+            yield {"series": f'up{{cluster="{site}",{target}}}', "values": "1x12 0x48"}
         for name, labels, values in rows(cluster, node, resource):
             if node in cluster.dead:
                 values = f"{values.split('x')[0]}x12 stale"
@@ -109,12 +120,11 @@ def scenario(cluster: Cluster, sources: list) -> dict:
     firing = """group by (cluster, namespace, text) (label_replace(
         label_join(label_join(ALERTS{alertstate="firing"}, "name", "", "process", "link"),
         "text", " ", "alertname", "name"), "text", "LinkDown a and b", "text", ".* b and a"))"""
-    requests = """round(sum by (cluster, namespace) (
-        ensemble:requests:rate1m{cluster="east", namespace="lab", error_type=""}))"""
+    requests = 'round(sum(ensemble:requests:rate1m{error_type=""}))'
     where = 'cluster="east",namespace="lab"'
     expected = {
         firing: [{"labels": f'{{{where},text="{text}"}}', "value": 1} for text in cluster.alerts],
-        requests: [{"labels": f"{{{where}}}", "value": 4 - len(cluster.dead)}],
+        requests: [{"labels": "{}", "value": 12 - len(cluster.dead)}],
     }
     checks = [{"expr": key, "eval_time": "4m", "exp_samples": expected[key]} for key in expected]
     name = f"{cluster}, {[source.__name__ for source in sources]}"
@@ -125,6 +135,7 @@ def scenario(cluster: Cluster, sources: list) -> dict:
 def test_rules_agree_on_scraped_and_pushed_metrics(tmp_path):
     sources = [[scraped], [pushed], [scraped, pushed]]
     tests = [scenario(cluster, each) for each in sources for cluster in CASES]
+    tests += [scenario(cluster, each) for each in sources[::2] for cluster in SCRAPED_CASES]
     file = tmp_path / "tests.json"
     file.write_text(json.dumps({"rule_files": [str(prometheus.RULES)], "tests": tests}))
     topology.run(programs.find("promtool"), "test", "rules", str(file))

@@ -10,7 +10,7 @@ pub(crate) struct Metrics {
     failed: Counter<u64>,
 }
 
-pub(crate) const GAUGES: [Metric<View>; 11] = [
+pub(crate) const GAUGES: [Metric<View>; 12] = [
     ("ensemble.chord.member", "1 if the node is a member of the ring, else 0.", |view| {
         u64::from(view.phase == "member")
     }),
@@ -34,6 +34,9 @@ pub(crate) const GAUGES: [Metric<View>; 11] = [
     ("ensemble.chord.keys", "Keys that the node is responsible for.", |view| view.keys),
     ("ensemble.chord.replica_keys", "Replicas of other nodes' keys.", |view| view.replica_keys),
     ("ensemble.chord.size", "Bytes of keys and values.", |view| view.bytes),
+    ("ensemble.chord.store.is_full", "1 if the node has reached its quota, else 0.", |view| {
+        u64::from(view.bytes_limit <= view.bytes)
+    }),
     ("ensemble.chord.pending_writes", "Saves and removes waiting for replicas.", |view| {
         view.pending_writes as u64
     }),
