@@ -72,12 +72,18 @@ groups:
         labels: { check: fast }
         expr: |
           min by (cluster, namespace, reporter, service, ensemble_role, peer, link) (
-            (0 * (rate(ensemble_peer_late_pings_total[2m])
-                > 0.05 * rate(ensemble_peer_pings_total[2m]))
+            (0 * (increase(ensemble_peer_late_pings_total[2m])
+                > clamp_min(0.05 * increase(ensemble_peer_pings_total[2m]), 4))
               or (quantile_over_time(0.5, ensemble_peer_round_trip_seconds[1m]) <= bool 0.25
                 and ensemble_peer_round_trip_seconds))
             * on (cluster, job, instance) group_left (namespace, reporter, service, ensemble_role)
             ensemble:reporter)
+
+      # The processes to which some link is good, with the labels of both ends of a link.
+      - record: ensemble:reached
+        expr: |
+          label_join(group by (cluster, namespace, check, peer) (ensemble:link_ok == 1),
+            "reporter", "", "peer")
 
       # ── What a process reports about itself ──
 
@@ -161,10 +167,8 @@ groups:
               cluster, namespace, check, host, peer_host, reporter) (ensemble:host_link_ok))
             and on (cluster, namespace, check, host, peer_host) (
               ensemble:host_link_ok
-                and on (cluster, namespace, check, peer) ensemble:link_ok == 1
-                and on (cluster, namespace, check, reporter) label_join(
-                  group by (cluster, namespace, check, peer) (ensemble:link_ok == 1),
-                  "reporter", "", "peer")
+                and on (cluster, namespace, check, peer) ensemble:reached
+                and on (cluster, namespace, check, reporter) ensemble:reached
               or ensemble:host_link_ok and on (cluster, namespace, peer) ensemble:silent_host),
             "link", " and ", "host", "peer_host")
 
@@ -212,18 +216,19 @@ groups:
             or ALERTS{alertname=~"ProcessDown|ProcessUnreachable", process!~".+:[0-9]+"}))
 
       # A process is a suspect if most of its reporters complain. A process that is cut off or slow
-      # complains about everyone, so a reporter needs one good link to have a vote. The console
-      # always votes, because it is the only reporter in a system with a single server. A master
-      # whose workers have no other link is a suspect if all its links are bad.
+      # complains about everyone, so a reporter needs one good link, in either direction, to have a
+      # vote. The console always votes, because it is the only reporter in a system with a single
+      # server. Without a console, a master's workers have no other link, so it is also a suspect
+      # if all of them complain.
       - record: ensemble:suspect
         expr: |
           label_join(
             avg by (cluster, namespace, check, peer) (
               ensemble:open_link_ok{ensemble_role="console"}
               or ensemble:open_link_ok and on (cluster, namespace, check, reporter)
-                ensemble:link_ok == 1) < 0.5
+                (ensemble:link_ok == 1 or ensemble:reached)) < 0.5
             or 1 < count by (cluster, namespace, check, peer) (ensemble:open_link_ok)
-              unless on (cluster, namespace, check, peer) ensemble:link_ok == 1,
+              unless on (cluster, namespace, check, peer) ensemble:reached,
             "process", "", "peer")
 
       - alert: ProcessUnreachable

@@ -21,6 +21,7 @@ class Cluster:
     alerts: list[str]
     links: str = "12 13 14 23 24 34"
     cut: str = ""
+    watcher: str = ""
     # These nodes stop reporting after a minute.
     dead: str = ""
     # Whether Prometheus still tries to scrape them.
@@ -41,6 +42,8 @@ RESTARTS = (("process_start_time_seconds", "", "0+5x60"),)
 CASES = [
     Cluster(["ProcessUnreachable 1"], cut=STAR),
     Cluster(["ProcessUnreachable 1"], links=STAR, cut=STAR),
+    # Like a console, node 4 only reports on the others, and it has no trouble with them.
+    Cluster(["ProcessUnreachable 1"], links="12 13", cut="12 13", watcher="4"),
     Cluster(["ProcessUnreachable 2"], links=STAR, cut="12"),
     Cluster(["ProcessDown 2", "ProcessDown 3", "ProcessDown 4"], dead="234"),
     Cluster(["LinkDown 1 and 2", "LinkDown 3 and 4"], cut="12 34"),
@@ -95,6 +98,8 @@ def rows(cluster: Cluster, node: str, resource: str):
             is_lost = link in cluster.cut or peer in cluster.dead
             labels = f'peer="{peer}",link="{" and ".join(link)}"'
             yield "ensemble_peer_reachable", labels, "1x12 0x48" if is_lost else "1x60"
+    for peer in "123" if node == cluster.watcher else "":
+        yield "ensemble_peer_reachable", f'peer="{peer}"', "1x60"
     yield from cluster.extra if node == "1" else ()
 
 
