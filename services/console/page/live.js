@@ -223,8 +223,8 @@ export async function loadPanel(app, system, note) {
  */
 async function importPanel(system, definition) {
   const attempt = failures.get(system) ?? 0;
-  const path = (file) => `/panel/${system}/${attempt}/${text(file)}`;
-  const styles = list(definition.styles).map((file) => loadStyle(`/panel/${system}/${text(file)}`));
+  const path = (file) => `../panel/${system}/${attempt}/${text(file)}`;
+  const styles = list(definition.styles).map((file) => loadStyle(`panel/${system}/${text(file)}`));
   const script = text(definition.script) ? import(path(definition.script)) : {};
   try {
     return (await Promise.all([script, ...styles]))[0];

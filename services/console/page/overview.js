@@ -43,7 +43,7 @@ export class OverviewView {
     this.overview.update(running, jumped);
     this.offerRequests(app, running);
     const first = [...app.definitions.values()].find((definition) => definition.first_lesson);
-    const href = first && `/simulate/${first.system}#lesson=${first.first_lesson}`;
+    const href = first && `simulate/${first.system}#lesson=${first.first_lesson}`;
     set(this.course, { href, hidden: !first });
     // The systems that can be started fill the empty page, and move aside once one is running.
     const neighbor = isEmpty ? this.terminal.element : this.nemesis.element;

@@ -127,7 +127,7 @@ export class SystemView {
       textbook: textbook && { ...textbook, hasFixedSize: !definition.can_scale_textbook },
     };
     const lesson = text(definition.first_lesson);
-    set(this.simulator, { href: `/simulate/${this.system}#lesson=${lesson}`, hidden: !lesson });
+    set(this.simulator, { href: `simulate/${this.system}#lesson=${lesson}`, hidden: !lesson });
     this.app.draw(true);
   }
 

@@ -160,7 +160,7 @@ pub(crate) fn pages(console: &Console) -> Router {
     let routes = Router::new()
         .merge(files::routes())
         .merge(simulator_ui::page_files(&simulations))
-        .route("/simulate/", get(async || Redirect::temporary("/#/lessons")))
+        .route("/simulate/", get(async || Redirect::temporary("../#/lessons")))
         .route("/session", get(session::session))
         .route("/login", post(session::login).layer(DefaultBodyLimit::max(LOGIN_LIMIT)))
         .merge(guarded)

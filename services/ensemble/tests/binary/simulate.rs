@@ -112,5 +112,5 @@ fn server_records_runs_and_rejects_other_sites() {
     assert!(record(foreign, "setup").starts_with("HTTP/1.1 403"));
     assert!(record("host: attacker.example", "setup").starts_with("HTTP/1.1 403"));
     assert!(call("GET /simulate/raft", foreign, "").starts_with("HTTP/1.1 200"));
-    assert!(call("GET /", local, "").contains("location: /simulate/"));
+    assert!(call("GET /", local, "").contains("location: simulate/"));
 }

@@ -2,8 +2,14 @@
 
 import { record, text } from "./values.js";
 
-/** The name of the session header, which is also the key in local storage. */
-const SESSION = "ensemble-session";
+const SESSION_HEADER = "ensemble-session";
+/** JupyterHub's proxy holds a response back until it is complete, unless the request has this. */
+const STREAMING = { accept: "text/event-stream" };
+
+/** The URL of one of the server's paths. A proxy may have put its own path in front. */
+const urlOf = (path) => new URL(`..${path}`, import.meta.url);
+/** Consoles behind the same proxy share local storage, so each needs its own key. */
+const sessionKey = () => `ensemble-session ${urlOf("/").pathname}`;
 
 let locked = () => {};
 /** The session id, if the browser does not let the page store it. */
@@ -13,7 +19,7 @@ let unstoredSession = "";
 export async function logIn(token) {
   const { session } = await postJson("/login", { token });
   try {
-    localStorage.setItem(SESSION, session);
+    localStorage.setItem(sessionKey(), session);
   } catch {
     unstoredSession = session;
   }
@@ -21,7 +27,7 @@ export async function logIn(token) {
 
 function sessionId() {
   try {
-    return unstoredSession || localStorage.getItem(SESSION);
+    return unstoredSession || localStorage.getItem(sessionKey());
   } catch {
     return null;
   }
@@ -60,8 +66,8 @@ async function parse(response) {
 function request(path, options = {}) {
   const headers = new Headers(options.headers);
   const session = sessionId();
-  if (session) headers.set(SESSION, session);
-  return receive(fetch(path, { cache: "no-store", ...options, headers }));
+  if (session) headers.set(SESSION_HEADER, session);
+  return receive(fetch(urlOf(path), { cache: "no-store", ...options, headers }));
 }
 
 const post = (body, headers) => ({
@@ -103,7 +109,7 @@ export async function atMostOnce(send) {
  * without an error, as a shutdown of the console does, so the caller must check the last line.
  */
 export async function stream(path, body, { headers, signal }, onLine) {
-  const response = await request(path, { ...post(body, headers), signal });
+  const response = await request(path, { ...post(body, { ...STREAMING, ...headers }), signal });
   return readLines(response, signal, (line) => onLine(JSON.parse(line)));
 }
 
@@ -113,7 +119,8 @@ export async function stream(path, body, { headers, signal }, onLine) {
  */
 export async function events(path, signal, onEvent) {
   let kind = "";
-  await readLines(await request(path, { signal }), signal, (line) => {
+  const response = await request(path, { headers: STREAMING, signal });
+  await readLines(response, signal, (line) => {
     if (line.startsWith("event: ")) kind = line.slice("event: ".length);
     if (line.startsWith("data: ")) onEvent(kind, JSON.parse(line.slice("data: ".length)));
   });

@@ -4,6 +4,9 @@
 //! the shared modules in `../files` as `/page/NAME`, and each module starts with a description. The
 //! two main visualizations are `stage.js`, which shows nodes and messages, and `space-time.js`.
 //!
+//! A proxy may serve a page under a path, so links and redirects are relative. An import map in
+//! the page keeps the imports under that path, and `http.js` does the same for requests.
+//!
 //! | module | content |
 //! |---|---|
 //! | `files` | the shared files, and how to serve those of one page |

@@ -3,15 +3,18 @@
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::{Router, middleware};
 
 use crate::json::reject;
 
-/// A page loads only its own files, and runs no inline scripts.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+/// A page loads only its own files, and runs no inline scripts. The two hashes allow the import
+/// maps in the console's and the simulator's `index.html`.
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self' \
+                      'sha256-g6pGE6TMyM/hc215FV9Ddr7+AdpPkbI6/KvuUhBnGgQ=' \
+                      'sha256-+DFP5YAhzuTH/w6ZEM0B7iabrHt4tXRsr14ap1JyTec='; \
                       img-src 'self' data:; connect-src 'self'; form-action 'none'; \
                       base-uri 'none'; frame-ancestors 'none'";
 
@@ -72,6 +75,8 @@ async fn add_security_headers(mut response: Response) -> Response {
         (header::REFERRER_POLICY, "no-referrer"),
         // Another version of the program may have another page.
         (header::CACHE_CONTROL, "no-store"),
+        // Otherwise nginx holds back events and a command's output until its buffer is full.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }

@@ -241,7 +241,7 @@ async function start() {
     byId("error").after(
       element(
         "p",
-        element("a", { href: "/" }, "Log in to the console, and then open this link again."),
+        element("a", { href: "../" }, "Log in to the console, and then open this link again."),
       ),
     ),
   );

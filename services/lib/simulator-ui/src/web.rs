@@ -63,7 +63,7 @@ struct Server {
 
 /// The routes of a standalone simulator, for [`page::serve`]. `/` redirects to the lesson list.
 pub fn routes(entries: &[Entry]) -> Router {
-    let start = get(async || Redirect::temporary("/simulate/"));
+    let start = get(async || Redirect::temporary("simulate/"));
     let list = get(async || page::file(FILES, "index.html"));
     page_files(entries).merge(api(entries)).route("/", start).route("/simulate/", list)
 }
