@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fault_test::{History, Operation, Outcome};
+use history::checkers::register::was_served;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -23,8 +24,8 @@ pub(crate) struct Clients {
     pub(crate) history: History,
     /// How many operations have had a response, or an error.
     pub(crate) responses: usize,
-    /// When the latest successful request of each kind began, not counting final requests.
-    pub(crate) last_success_us: BTreeMap<&'static str, u64>,
+    /// The kinds of request that have ended so far, not counting final requests.
+    pub(crate) kinds: BTreeMap<&'static str, Kind>,
     nodes: Vec<String>,
     clients: Vec<Client>,
     /// The number of workload clients.
@@ -36,12 +37,20 @@ pub(crate) struct Clients {
     pub(crate) history_bytes: usize,
 }
 
+/// How the requests of one kind have fared.
+#[derive(Default)]
+pub(crate) struct Kind {
+    pub(crate) attempts: usize,
+    /// When the latest request that was served began.
+    pub(crate) served_us: Option<u64>,
+}
+
 #[derive(Default)]
 struct Client {
     last_id: u64,
     responses: u64,
     pending: Option<Pending>,
-    /// The last request that did not succeed. Only final requests are retried.
+    /// The last final request, if it did not succeed. Only final requests are retried.
     unsuccessful: Option<Request>,
 }
 
@@ -74,7 +83,7 @@ impl Clients {
             workload,
             history: History::default(),
             responses: 0,
-            last_success_us: BTreeMap::new(),
+            kinds: BTreeMap::new(),
             clients: (0..count + 2 * nodes.len()).map(|_| Client::default()).collect(),
             nodes,
             count,
@@ -185,15 +194,20 @@ impl Clients {
             self.idle.push(client);
         }
         let Some(operation) = pending.operation else { return };
-        if !matches!(outcome, Outcome::Succeeded(_)) {
-            self.clients[client].unsuccessful = Some(pending.request);
-        } else if client < self.count {
-            let last_us = self.last_success_us.entry(pending.request.name).or_default();
-            *last_us = pending.began_us.max(*last_us);
-        }
         let operation = &mut self.history.operations[operation];
         operation.ended_us = now_us;
         operation.outcome = outcome;
+        if client < self.count {
+            let kind = self.kinds.entry(pending.request.name).or_default();
+            kind.attempts += 1;
+            if was_served(operation) {
+                kind.served_us = kind.served_us.max(Some(pending.began_us));
+            } else if matches!(operation.outcome, Outcome::Failed(_)) {
+                self.workload.on_rejection(&pending.request);
+            }
+        } else if operation.response().is_none() {
+            self.clients[client].unsuccessful = Some(pending.request);
+        }
     }
 
     /// Handles a message to a client. If it completes a request successfully, returns its name.
@@ -202,6 +216,7 @@ impl Clients {
         now_us: u64,
         index: usize,
         text: &str,
+        has_had_faults: bool,
     ) -> Result<Option<&'static str>, Mistake> {
         let line = || text.to_owned();
         let client = &mut self.clients[index];
@@ -219,8 +234,10 @@ impl Clients {
             if is_ok && client.last_id == 1 && (is_setup || in_reply_to.is_none()) {
                 return Err(Mistake::WrongInReplyTo { request, msg_id: 1, line: line() });
             }
-            // If a node hard-codes `in_reply_to` as 1, only its first response ever matches.
-            if is_ok && (!is_earlier || (in_reply_to == Some(1) && client.responses == 1)) {
+            // If a node hard-codes `in_reply_to` as 1, only its first response ever matches. But
+            // after a fault, a correct node may repeat that response and miss the next request.
+            let is_constant = in_reply_to == Some(1) && client.responses == 1 && !has_had_faults;
+            if is_ok && (!is_earlier || is_constant) {
                 pending.stray = Some(line());
             }
             return Ok(None);

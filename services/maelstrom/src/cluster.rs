@@ -1,5 +1,5 @@
-//! The parts of a run that are the same in real and in virtual time: the program with its working
-//! directory, the nodes' logs, and the journal.
+//! The parts of a run that are the same in real and in virtual time: the program, the nodes'
+//! working directories and logs, and the journal.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -17,6 +17,7 @@ use crate::message::StepLine;
 use crate::options::Options;
 use crate::process::{Process, Reader, lock};
 use crate::program::Program;
+use crate::runtimes::Runtimes;
 use crate::workload::LostValue;
 
 const CANNOT_RECORD: &str = "cannot record the run; check that the disk has space";
@@ -31,6 +32,7 @@ pub(crate) struct Cluster {
     pub(crate) names: Vec<String>,
     options: Options,
     program: Program,
+    directories: Vec<WorkingDirectory>,
     logs: Vec<Log>,
     journal: Journal,
 }
@@ -42,26 +44,33 @@ impl Cluster {
         let names = options.node_names();
         let cannot_write = || format!("cannot write to {}", directory.display());
         chassis::trust::create_directory(directory, 0o755).with_context(cannot_write)?;
-        let working = WorkingDirectory::create(Path::new("."), output, directory, &names);
-        let working = working.with_context(cannot_write)?;
-        let warning = working.leftovers.first().map(|path| {
+        let directories = WorkingDirectory::create_all(Path::new("."), output, directory, &names);
+        let directories = directories.with_context(cannot_write)?;
+        let warning = directories[0].leftovers.first().map(|path| {
             let path = path.display();
             format!("ignoring files named after a node, such as {path}, so nodes start fresh")
         });
-        let program = Program::find(&options.bin, &options.arguments, working)?;
+        let runtimes = options.simulate.then(|| Runtimes::install(directory)).transpose();
+        let runtimes = runtimes.with_context(cannot_write)?;
+        let program = Program::find(&options.bin, &options.arguments, runtimes)?;
         let journal = Journal::create(directory, options.simulate).with_context(cannot_write)?;
         let logs = names.iter().map(|node| {
             let path = directory.join(format!("{node}.log"));
             Log::create(&path, options.log_stderr.then(|| node.clone()))
         });
         let logs = logs.collect::<io::Result<_>>().with_context(cannot_write)?;
-        Ok(Self { warning, names, options: options.clone(), program, logs, journal })
+        Ok(Self { warning, names, options: options.clone(), program, directories, logs, journal })
+    }
+
+    /// Whether the program itself has to keep away from the real clock and from threads.
+    pub(crate) fn is_self_simulated(&self) -> bool {
+        !self.program.has_runtime()
     }
 
     pub(crate) fn spawn(&self, now_us: u64, node: usize, seed: u32) -> Result<(Process, Reader)> {
         let _starting = lock(&STARTING);
-        let start_us = self.options.simulate.then_some(now_us);
-        self.program.spawn(&self.names[node], seed, start_us).map(Process::new)
+        let directory = &self.directories[node];
+        self.program.spawn(&self.names[node], directory, seed, now_us).map(Process::new)
     }
 
     pub(crate) fn record(&mut self, now_us: u64, host: &Host, effect: &Effect) -> Result<()> {
@@ -104,7 +113,7 @@ impl Cluster {
 
     /// Adds the end of a node's log to its exit.
     pub(crate) fn explain_exit(&self, node: usize, exit: Exit) -> Exit {
-        let restore = |line: &String| self.program.directory.restore_paths(line);
+        let restore = |line: &String| self.directories[node].restore_paths(line);
         Exit { log: self.logs[node].tail().iter().map(restore).collect(), ..exit }
     }
 

@@ -1,4 +1,5 @@
-//! The nodes' working directory, which is created afresh for each run.
+//! A node's working directory, which is created afresh for each run. Each node has its own, as it
+//! would have its own disk, so that the nodes can't bypass the network through a file.
 //!
 //! The working directory mirrors the user's directory so that relative paths keep working. Small
 //! files and directories are copied, so a node changes only the copy. Large ones, such as `target`,
@@ -13,12 +14,12 @@ use std::time::SystemTime;
 
 /// An entry of the user's directory is copied up to this size, in bytes.
 const ENTRY_BYTES: u64 = 4 << 20;
-/// The maximum size of all copies, in bytes.
+/// The maximum size of the copies for all nodes together, in bytes.
 const TOTAL_BYTES: u64 = 64 << 20;
 /// The extra bytes charged for each file, so that the size limit also limits the number of files.
 const OVERHEAD_BYTES: u64 = 16 << 10;
 
-/// When it is dropped, only the files that the nodes have written remain, in `files`.
+/// When it is dropped, only the files that the node has written remain, in `files/NODE`.
 pub(crate) struct WorkingDirectory {
     /// The mirror of `original`.
     pub(crate) path: PathBuf,
@@ -27,35 +28,49 @@ pub(crate) struct WorkingDirectory {
     original: PathBuf,
     /// The directory of the test's results, which is not mirrored.
     output: PathBuf,
-    /// The directory of this run's results.
-    run: PathBuf,
+    /// The mirror of the file system's root.
+    root: PathBuf,
+    /// Where the node's files remain.
+    files: PathBuf,
     nodes: Vec<String>,
     /// The copies and links, each with its modification time. Parents come first.
     created: Vec<(PathBuf, Option<SystemTime>)>,
 }
 
 impl WorkingDirectory {
-    /// Mirrors `original` below `run`, and removes the files of the previous run.
-    pub(crate) fn create(
+    /// Mirrors `original` below `run` for each node, and removes the files of the previous run.
+    pub(crate) fn create_all(
         original: &Path,
         output: &Path,
         run: &Path,
         nodes: &[String],
-    ) -> io::Result<Self> {
+    ) -> io::Result<Vec<Self>> {
         let original = original.canonicalize()?;
         let run = run.canonicalize()?;
         remove_old(&original, &run, &["root", "files"])?;
-        let root = run.join("root");
+        chassis::trust::create_directory(&run.join("files"), 0o700)?;
+        nodes.iter().map(|node| Self::create(&original, output, &run, node, nodes)).collect()
+    }
+
+    fn create(
+        original: &Path,
+        output: &Path,
+        run: &Path,
+        node: &str,
+        nodes: &[String],
+    ) -> io::Result<Self> {
+        let root = run.join("root").join(node);
         let mirror = |path: &Path| {
             let names = path.components().filter(|part| matches!(part, Component::Normal(_)));
             root.join(names.collect::<PathBuf>())
         };
         let mut directory = Self {
-            path: mirror(&original),
+            path: mirror(original),
             leftovers: Vec::new(),
-            original: original.clone(),
+            original: original.to_owned(),
             output: output.canonicalize()?,
-            run,
+            root: root.clone(),
+            files: run.join("files").join(node),
             nodes: nodes.to_vec(),
             created: Vec::new(),
         };
@@ -63,8 +78,8 @@ impl WorkingDirectory {
         for entry in original.ancestors().skip(1).flat_map(entries) {
             link(&entry, &mirror(&entry));
         }
-        let mut budget = TOTAL_BYTES;
-        for entry in entries(&original) {
+        let mut budget = TOTAL_BYTES / nodes.len() as u64;
+        for entry in entries(original) {
             let size = directory.size(&entry, budget.min(ENTRY_BYTES));
             budget -= size.unwrap_or(0);
             directory.add(&entry, &mirror(&entry), size.is_some())?;
@@ -153,8 +168,10 @@ impl Drop for WorkingDirectory {
                 let _ = fs::remove_file(path);
             }
         }
-        if fs::rename(&self.path, self.run.join("files")).is_ok() {
-            let _ = fs::remove_dir_all(self.run.join("root"));
+        if fs::rename(&self.path, &self.files).is_ok() {
+            let _ = fs::remove_dir_all(&self.root);
+            // This succeeds for the last node.
+            let _ = self.root.parent().map(fs::remove_dir);
         }
     }
 }
@@ -198,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn run_reads_the_files_of_the_user_and_keeps_its_own_apart() {
+    fn node_reads_the_files_of_the_user_and_keeps_its_own_apart() {
         let parent = tempfile::tempdir().unwrap();
         let user = parent.path().join("project");
         let large = "x".repeat(ENTRY_BYTES as usize);
@@ -210,24 +227,23 @@ mod tests {
         fs::create_dir(user.join(".state")).unwrap();
         let output = user.join("out");
         fs::create_dir(&output).unwrap();
-        for _ in 0..2 {
-            let directory =
-                WorkingDirectory::create(&user, &output, &output, &["n0".to_owned()]).unwrap();
+        let nodes = ["n0", "n1"].map(str::to_owned);
+        let create =
+            |current: &Path| WorkingDirectory::create_all(current, &output, &output, &nodes);
+        for directory in (0..2).flat_map(|_| create(&user).unwrap()) {
             for (name, text) in visible {
                 assert!(fs::read_to_string(directory.path.join(name)).unwrap() == text, "{name}");
             }
             assert_eq!(directory.leftovers, [Path::new("data/raft-n0.json")]);
-            for name in ["data/raft-n0.json", "new", ".state/new"] {
+            for name in ["data/raft-n0.json", "new", ".state/new", "../new"] {
                 File::create_new(directory.path.join(name)).unwrap();
             }
             fs::write(directory.path.join("data/state"), "changed").unwrap();
         }
         assert_eq!(entries(&output), [output.join("files")]);
-        assert_eq!(
-            entries(&output.join("files")),
-            ["files/.state", "files/data", "files/new"].map(|name| output.join(name))
-        );
+        let files = output.join("files/n1");
+        assert_eq!(entries(&files), [".state", "data", "new"].map(|name| files.join(name)));
         assert_eq!(fs::read_to_string(user.join("data/raft-n0.json")).unwrap(), "old");
-        assert!(WorkingDirectory::create(&output.join("files"), &output, &output, &[]).is_err());
+        assert!(create(&files).is_err());
     }
 }

@@ -23,7 +23,7 @@ use crate::clients::{Clients, Timeout};
 use crate::message::{Address, Envelope, Names};
 use crate::mistake::Mistake;
 use crate::nemesis::Nemesis;
-use crate::network::{Network, involves_client};
+use crate::network::{Network, involves_client, link};
 use crate::options::Options;
 use crate::progress::Outage;
 use crate::services::Services;
@@ -62,6 +62,8 @@ pub enum Input<'a> {
     Exited(usize, Exit),
     /// A node has broken the protocol in a way that its lines don't show.
     Mistake(usize, Mistake),
+    /// The test cannot go on for this reason, which is no fault of the node's algorithm.
+    Stop(String),
     /// The user has interrupted the test. The host still heals the faults and sends final reads.
     Interrupt,
     /// The test must end at once.
@@ -154,7 +156,7 @@ pub struct Host {
     /// The effects that the caller has not taken yet.
     pub effects: Vec<Effect>,
     pub(crate) choices: Choices,
-    options: Options,
+    pub(crate) options: Options,
     now_us: u64,
     phase: Phase,
     statuses: Vec<Status>,
@@ -172,6 +174,8 @@ pub struct Host {
     /// The faults that have not been healed yet, oldest first.
     active: Vec<ActiveFault>,
     faults: Vec<Fault>,
+    /// The network's noise, which lasts beneath all other faults.
+    noise: Option<Fault>,
     /// When the last fault was healed.
     healed_us: u64,
     /// The kinds of request that have not succeeded again after the faults.
@@ -191,6 +195,10 @@ pub struct Host {
     messages: u64,
     server_messages: u64,
     dropped_messages: u64,
+    /// How many messages one node has received from another.
+    peer_messages: u64,
+    /// How many requests each service has received.
+    service_requests: BTreeMap<usize, u64>,
 }
 
 impl Host {
@@ -219,6 +227,7 @@ impl Host {
             request_number: 0,
             active: Vec::new(),
             faults: Vec::new(),
+            noise: None,
             healed_us: 0,
             outage: None,
             silent_nodes: Vec::new(),
@@ -231,6 +240,8 @@ impl Host {
             messages: 0,
             server_messages: 0,
             dropped_messages: 0,
+            peer_messages: 0,
+            service_requests: BTreeMap::new(),
         }
     }
 
@@ -246,6 +257,7 @@ impl Host {
             Input::Line(node, line) => self.on_line(node, line),
             Input::Exited(node, exit) => self.on_exit(node, exit),
             Input::Mistake(node, mistake) => self.fail(node, mistake),
+            Input::Stop(reason) => self.stop_early(&reason),
             Input::Interrupt => self.interrupt(),
             Input::Abort => self.abort(INTERRUPTED.to_owned()),
         }
@@ -266,8 +278,8 @@ impl Host {
                 let fault_us = self.nemesis.next_deadline_us().unwrap_or(u64::MAX);
                 Some(until_us.min(when_idle(request_us)).min(fault_us))
             }
-            Phase::Recovering { since_us, request_us } => {
-                Some(when_idle(request_us).min(since_us + self.recovery_timeout_us()))
+            Phase::Recovering { request_us, .. } => {
+                Some(when_idle(request_us).min(self.recovery_deadline_us()))
             }
             Phase::Converging { round_us, .. } => round_us,
             Phase::Diagnosing { kill_us, .. } => (kill_us != u64::MAX).then_some(kill_us),
@@ -452,7 +464,10 @@ impl Host {
                 {
                     self.network.enqueue(Envelope { due_us: self.now_us + HOLD_US, ..envelope });
                 }
-                (Ok(()), Address::Node(_)) => self.effects.push(Effect::Delivered(envelope)),
+                (Ok(()), Address::Node(_)) => {
+                    self.peer_messages += u64::from(link(&envelope).is_some());
+                    self.effects.push(Effect::Delivered(envelope));
+                }
                 (Ok(()), Address::Client(client)) => self.deliver_to_client(client, &envelope),
                 (Ok(()), Address::Service(service)) => self.deliver_to_service(service, &envelope),
             }
@@ -463,7 +478,8 @@ impl Host {
         self.effects.push(Effect::Delivered(envelope.clone()));
         let node = self.clients.node_of(client);
         let sender = if let Address::Node(sender) = envelope.from { sender } else { node };
-        match self.clients.receive(self.now_us, client, &envelope.body) {
+        let has_had_faults = !self.faults.is_empty() || self.noise.is_some();
+        match self.clients.receive(self.now_us, client, &envelope.body, has_had_faults) {
             Ok(Some(request)) if client == self.clients.setup_client(node) => {
                 match self.clients.workload.setup() {
                     Some(setup) if request == "init" => self.request(client, setup),
@@ -482,6 +498,7 @@ impl Host {
         if let Address::Service(_) = envelope.src {
             return;
         }
+        *self.service_requests.entry(service).or_default() += 1;
         let body: Value = serde_json::from_str(&envelope.body).unwrap_or_default();
         let is_repeated = matches!(envelope.from, Address::Node(node)
             if self.clients.is_waiting_again(self.clients.final_client(node)));
@@ -523,11 +540,17 @@ impl Host {
                 let until_us = now_us + self.options.time_limit.as_micros() as u64;
                 self.nemesis.until_us = until_us;
                 let stop_us = self.options.replay.stop_after.map(|at| at.as_micros() as u64);
-                let until_us = until_us.min(stop_us.unwrap_or(u64::MAX));
+                let until_us = stop_us.unwrap_or(until_us);
                 let request_us = if self.options.rate == 0.0 { u64::MAX } else { now_us };
                 self.phase = Phase::Running { until_us, request_us };
                 self.progress("all nodes are ready".to_owned());
+                self.begin_noise();
                 self.advance();
+            }
+            Phase::Running { until_us, request_us }
+                if until_us <= now_us && self.needs_more_time() =>
+            {
+                self.run(now_us + self.options.time_limit.as_micros() as u64 / 2, request_us);
             }
             Phase::Running { until_us, .. } if until_us <= now_us => self.end_faults(),
             Phase::Running { until_us, request_us } => self.run(until_us, request_us),
@@ -589,7 +612,7 @@ impl Host {
         let mut random = StdRng::from_rng(&mut self.random);
         let is_optional = self.choices.stopped_us.is_none();
         let only = self.options.replay.only_requests.as_ref();
-        if is_optional && only.is_some_and(|only| !only.0.contains(&number)) {
+        if is_optional && only.is_some_and(|only| !only.has(number)) {
             return;
         }
         let admits_requests = |node| self.nemesis.admits_requests(node);

@@ -13,8 +13,9 @@
 //! | `cluster`, `program`, `process`, `log` | starts the processes and records what they do |
 //! | `run` | runs a host and its processes in real time |
 //! | [`lock_step`], `trial` | runs them in virtual time |
+//! | `runtimes` | simulates unmodified Python, JavaScript and WebAssembly |
 //! | `search`, `transcript`, `shrink` | finds a failing seed, repeats it and shrinks it |
-//! | `directory` | gives each run its own files |
+//! | `directory` | gives each node its own files |
 //! | `journal`, `counterexample` | records all messages, and explains a violation with them |
 //! | `recording`, [`serve`] | writes the page that steps through a run, and serves it |
 //! | [`scaffold`] | generates a starter node |
@@ -37,6 +38,7 @@ mod program;
 mod progress;
 mod recording;
 mod run;
+mod runtimes;
 pub mod scaffold;
 mod search;
 pub mod serve;

@@ -15,15 +15,15 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::host::{BACKLOG_MIB, Effect, Exit, Host, Input, PAUSED_BACKLOG_BYTES, PAUSED_CAUSE};
 use crate::message::{Address, Envelope};
+use crate::mistake::excerpt;
+use crate::network::involves_client;
 
 /// The longest step, in microseconds.
 const STEP_US: u64 = 1_000;
 /// The longest time that a process takes to start, in microseconds.
 const START_US: u64 = 100_000;
-/// The maximum number of steps that each cause the next one without any delay.
-const CHAIN_LIMIT: u64 = 10_000;
-/// The maximum number of messages that wait for a node that is not paused.
-const INBOX_LIMIT: usize = 20_000;
+/// How many messages a node may send beyond `--message-limit`, as when it catches up after a fault.
+const BURST_LIMIT: f64 = 10_000.0;
 
 /// The nodes of a simulation, which are numbered from 0. Times are virtual.
 pub trait Nodes {
@@ -71,7 +71,14 @@ pub struct StepOutput {
 /// One of the methods of `nodes` has failed.
 pub async fn run(host: &mut Host, nodes: &mut impl Nodes) -> Result<()> {
     let states = host.names.nodes.iter().map(|_| None).collect();
-    let mut simulation = Simulation { host, nodes, states, now_us: 0, chain: 0 };
+    let count = host.names.nodes.len() as f64;
+    let budget = Budget {
+        per_us: count * host.options.message_limit() / 1e6,
+        burst: count * BURST_LIMIT,
+        used: 0.0,
+        updated_us: 0,
+    };
+    let mut simulation = Simulation { host, nodes, states, now_us: 0, budget };
     simulation.input(Input::Start).await?;
     while !simulation.host.is_done() {
         simulation.advance().await?;
@@ -85,8 +92,16 @@ struct Simulation<'a, N> {
     /// `None` for a node that is down.
     states: Vec<Option<NodeState>>,
     now_us: u64,
-    /// How many steps have led to the current event without any delay between them.
-    chain: u64,
+    budget: Budget,
+}
+
+/// A leaky bucket for the nodes' messages. A storm would not overload a simulated node, so it would
+/// go on for hours of real time.
+struct Budget {
+    per_us: f64,
+    burst: f64,
+    used: f64,
+    updated_us: u64,
 }
 
 struct NodeState {
@@ -106,8 +121,6 @@ struct Event {
     at_us: u64,
     /// `None` for a timer.
     message: Option<Envelope>,
-    /// See [`Simulation::chain`].
-    chain: u64,
 }
 
 impl<N: Nodes> Simulation<'_, N> {
@@ -125,7 +138,6 @@ impl<N: Nodes> Simulation<'_, N> {
             }
         }
         self.now_us = self.now_us.max(next_us);
-        self.chain = 0;
         let Some(node) = next_node else { return self.input(Input::Timeout).await };
         match self.state(node).current.take() {
             Some(event) => self.end_step(node, event).await?,
@@ -155,25 +167,16 @@ impl<N: Nodes> Simulation<'_, N> {
 
     async fn end_step(&mut self, node: usize, event: Event) -> Result<()> {
         let output = self.nodes.end_step(self.now_us, node, event.id()).await?;
-        self.chain = event.chain + 1;
         self.state(node).timer = output.wake_us.map(|wake_us| Event {
             // Timers that are always overdue must not keep the node from reading its messages.
             at_us: if event.message.is_some() { wake_us } else { wake_us.max(self.now_us) },
             message: None,
-            chain: if wake_us <= event.at_us { self.chain } else { 0 },
         });
         for line in &output.lines {
             self.input(Input::Line(node, line)).await?;
         }
         if let Some(failure) = output.failure {
             self.input(failure).await?;
-        } else if CHAIN_LIMIT <= self.chain {
-            self.host.stop_early(&format!(
-                "the nodes took {CHAIN_LIMIT} steps in a row without waiting for anything, most \
-                 recently {}; look for handlers that keep answering each other or a timer without \
-                 a delay, or set --latency if the messages are meant to circulate",
-                self.host.names.nodes[node]
-            ));
         }
         Ok(())
     }
@@ -195,11 +198,27 @@ impl<N: Nodes> Simulation<'_, N> {
                     self.nodes.record(self.now_us, self.host, effect)?;
                     continue;
                 }
-                Effect::Sent(_) | Effect::Dropped(..) | Effect::Progress(_) => (),
+                Effect::Sent(ref envelope) => self.count_message(envelope),
+                Effect::Dropped(..) | Effect::Progress(_) => (),
             }
             self.nodes.record(self.now_us, self.host, effect)?;
         }
         Ok(())
+    }
+
+    /// Ends the test if the nodes keep sending more messages than they may.
+    fn count_message(&mut self, envelope: &Envelope) {
+        let is_counted = matches!(envelope.from, Address::Node(_)) && !involves_client(envelope);
+        if is_counted && !self.budget.take(self.now_us) {
+            self.host.stop_early(&format!(
+                "of a message storm: the nodes kept sending more than {:.0} messages per second \
+                 each. The last one was:\n    {}\nLook for handlers that keep answering each \
+                 other, a node that forwards what it has already seen, or a retry without a \
+                 delay. If the messages are intended, raise --message-limit.",
+                self.host.options.message_limit(),
+                excerpt(&self.host.names.line(envelope))
+            ));
+        }
     }
 
     fn start(&mut self, node: usize) -> Result<()> {
@@ -239,24 +258,31 @@ impl<N: Nodes> Simulation<'_, N> {
     /// Puts a message for a node into its inbox, and returns what became of the message.
     fn deliver(&mut self, envelope: Envelope) -> Effect {
         let Address::Node(node) = envelope.to else { return Effect::Delivered(envelope) };
-        let is_request = matches!(envelope.from, Address::Client(_));
-        let chain = if is_request || envelope.sent_us < self.now_us { 0 } else { self.chain };
-        let event = Event { at_us: self.now_us, message: Some(envelope.clone()), chain };
+        let event = Event { at_us: self.now_us, message: Some(envelope.clone()) };
         let state = self.state(node);
-        let is_half_full = INBOX_LIMIT / 2 < state.inbox.len();
-        if state.is_paused && (is_half_full || PAUSED_BACKLOG_BYTES < state.inbox_bytes) {
+        if state.is_paused && PAUSED_BACKLOG_BYTES < state.inbox_bytes {
             return Effect::Dropped(envelope, PAUSED_CAUSE);
         }
         state.inbox.push_back(event);
         state.inbox_bytes += envelope.body.len();
-        if INBOX_LIMIT < state.inbox.len() || BACKLOG_MIB << 20 < state.inbox_bytes {
+        if BACKLOG_MIB << 20 < state.inbox_bytes {
             self.host.stop_early(&format!(
-                "more than {INBOX_LIMIT} messages or {BACKLOG_MIB} MiB were waiting for {}; check \
-                 that a node doesn't forward what it has already seen",
+                "more than {BACKLOG_MIB} MiB of messages were waiting for {}; send fewer or \
+                 smaller messages",
                 self.host.names.nodes[node]
             ));
         }
         Effect::Delivered(envelope)
+    }
+}
+
+impl Budget {
+    /// Counts a message, and returns whether it was within the budget.
+    fn take(&mut self, now_us: u64) -> bool {
+        let leaked = self.per_us * (now_us - self.updated_us) as f64;
+        self.updated_us = now_us;
+        self.used = (self.used - leaked).max(0.0) + 1.0;
+        self.used <= self.burst
     }
 }
 

@@ -68,6 +68,8 @@ pub(crate) struct StepLine<'a> {
     pub(crate) wake_us: Option<u64>,
     #[serde(borrow)]
     pub(crate) state: Option<&'a RawValue>,
+    /// What the node has done that cannot be simulated, such as `opened a socket`.
+    pub(crate) escape: Option<String>,
 }
 
 impl<'a> StepLine<'a> {
@@ -107,7 +109,8 @@ impl Names {
         format!("{{\"id\":{id},\"src\":\"{src}\",\"dest\":\"{dest}\",\"body\":{body}}}\n")
     }
 
-    /// The line that a simulated node receives, which also has the virtual time.
+    /// The line that a simulated node receives, which also has the virtual time. The runtimes rely
+    /// on that being the last field.
     pub(crate) fn line_at(&self, envelope: &Envelope, now_us: u64) -> String {
         let line = self.line(envelope);
         let fields = line.strip_suffix("}\n").expect("a line is an object");

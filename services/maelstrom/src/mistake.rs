@@ -26,8 +26,6 @@ pub enum Mistake {
     NoLineFeed { line: String },
     Exited { status: String, log: Vec<String> },
     NotReading { mebibytes: usize },
-    EndlessStep { line: String, seconds: u64 },
-    EndlessOutput { line: String },
 }
 
 impl Mistake {
@@ -88,12 +86,6 @@ impl Mistake {
             Self::NotReading { mebibytes } => {
                 format!("is not keeping up with its standard input: {mebibytes} MiB are unread")
             }
-            Self::EndlessStep { seconds, .. } => {
-                format!("did not finish a step within {seconds} s of real time; its input was")
-            }
-            Self::EndlessOutput { .. } => {
-                "kept sending messages without finishing its step; its input was".into()
-            }
         }
     }
 
@@ -113,8 +105,6 @@ impl Mistake {
             | Self::Rejected { line, .. }
             | Self::NoResponse { line, .. }
             | Self::NotFlushed { line, .. }
-            | Self::EndlessStep { line, .. }
-            | Self::EndlessOutput { line }
             | Self::NoLineFeed { line } => std::slice::from_ref(line),
             Self::Exited { log, .. } => log,
             Self::NotReading { .. } => &[],
@@ -170,12 +160,6 @@ impl Mistake {
             }
             Self::NotReading { .. } => {
                 "Keep reading input while waiting for a response, or send fewer messages".into()
-            }
-            Self::EndlessStep { .. } | Self::EndlessOutput { .. } => {
-                "With --simulate, no time passes and no message arrives until the handler or timer \
-                 returns and the node writes its step line. Look for an endless loop, and use a \
-                 timer instead of sleeping or waiting"
-                    .into()
             }
         }
     }

@@ -16,15 +16,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use chassis::client::inject::Direction;
-use fault_test::{Episode, FaultKind, Groups, Schedule};
+use fault_test::{Episode, Fault, FaultKind, Groups, Schedule};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use self::mix::Mix;
+pub(crate) use self::mix::pick;
 use self::plans::{Action, Aim, Requests, Step, Trigger};
-use crate::options::{NemesisName, Numbers, Options};
+use crate::network::Noise;
+use crate::options::{LatencyDistribution, NemesisName, Numbers, Options};
 
+/// The number that stands for the network's noise in `--only-plans`.
+pub(crate) const NOISE_PLAN: u64 = 0;
 /// Maelstrom's mean duration of a fault.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
 /// The time that a node needs to respond to a message, apart from the latency.
@@ -48,6 +52,9 @@ pub(crate) struct Nemesis {
     pub(crate) until_us: u64,
     /// The chosen faults that are possible with this number of nodes.
     chosen: Vec<NemesisName>,
+    /// The first forms of those that need more nodes.
+    impossible: Vec<FaultKind>,
+    pub(crate) noise: Option<Noise>,
     schedule: Schedule,
     /// Seeds the schedule anew for each plan, so that a plan stays the same without the others.
     seeds: StdRng,
@@ -58,7 +65,7 @@ pub(crate) struct Nemesis {
     only_plans: Option<Numbers>,
     only_network_faults: bool,
     /// How long a step waits for its trigger.
-    patience: Duration,
+    trigger_timeout: Duration,
     /// The minimum duration of a scheduled fault.
     interval: Duration,
     /// The mean pause between two faults, and the unit of the other short times.
@@ -67,6 +74,8 @@ pub(crate) struct Nemesis {
     settling: Duration,
     /// Whether faults may be cut short so that all the selected ones fit in the time limit.
     may_shorten: bool,
+    /// The time that a plan gets at least when it is cut short.
+    min_share: Duration,
     /// The remaining plans of this round.
     round: VecDeque<Vec<Step>>,
     /// How many of them must begin, so that each chosen fault has taken effect.
@@ -89,33 +98,41 @@ pub(crate) struct Nemesis {
 impl Nemesis {
     pub(crate) fn new(options: &Options, seed: u64) -> Self {
         let nodes = options.node_names().len();
-        let chosen: BTreeSet<_> = options.nemesis.iter().copied().collect();
         let is_possible = |name: &NemesisName| min_nodes(kinds(*name)[0]) <= nodes;
-        let chosen: Vec<_> = chosen.into_iter().filter(is_possible).collect();
+        let (chosen, impossible): (Vec<_>, Vec<_>) =
+            options.faults().into_iter().partition(is_possible);
         let interval = options.nemesis_interval.unwrap_or(DEFAULT_INTERVAL);
         let share = options.time_limit / chosen.len().max(1) as u32;
         let short = (interval / 5).min(share / 10);
-        let patience = 2 * short;
+        let trigger_timeout = 2 * short;
         let mut seeds = StdRng::seed_from_u64(!seed);
         let mix = options.simulate.then(|| Mix::draw(&chosen, &mut seeds));
         let short = mix.as_ref().map_or(short, |mix| short.mul_f64(mix.pace));
         let interval = options.nemesis_interval.or(mix.as_ref().map(|mix| mix.interval));
         let interval = interval.unwrap_or(DEFAULT_INTERVAL);
-        let required_plans = chosen.len() + usize::from(chosen.contains(&NemesisName::Partition));
+        let required_plans = chosen.len() + usize::from(has_partitions(&chosen));
+        let only_plans = options.replay.only_plans.clone();
+        // In real time, the single faults stay easy to follow.
+        let may_have_noise = (options.simulate || chosen.contains(&NemesisName::Network))
+            && only_plans.as_ref().is_none_or(|only| only.has(NOISE_PLAN));
+        let noise = Noise::draw(&chosen, &mut seeds).filter(|_| may_have_noise);
         Self {
             until_us: 0,
             chosen,
+            impossible: impossible.into_iter().map(|name| kinds(name)[0]).collect(),
+            noise,
             schedule: Schedule::new(seed, short, interval),
             seeds,
             mix,
             plan_number: 0,
-            only_plans: options.replay.only_plans.clone(),
+            only_plans,
             only_network_faults: options.replay.only_network_faults,
-            patience,
+            trigger_timeout,
             interval,
             short,
             settling: RESPONSE_TIME + 2 * Duration::from_millis(options.latency),
             may_shorten: options.nemesis_interval.is_none(),
+            min_share: share / 2,
             round: VecDeque::new(),
             required_plans: required_plans as u64,
             steps: VecDeque::new(),
@@ -138,13 +155,14 @@ impl Nemesis {
             }
             // The required plans share the remaining time.
             self.plan_deadline_us = if self.may_shorten && 1 < self.required_plans {
-                now_us + (self.until_us - now_us) / self.required_plans
+                let share_us = self.until_us.saturating_sub(now_us) / self.required_plans;
+                now_us + share_us.max(self.min_share.as_micros() as u64)
             } else {
                 u64::MAX
             };
             self.required_plans = self.required_plans.saturating_sub(1);
             let plan = self.round.pop_front().unwrap_or_default();
-            if self.only_plans.as_ref().is_none_or(|only| only.0.contains(&self.plan_number)) {
+            if self.only_plans.as_ref().is_none_or(|only| only.has(self.plan_number)) {
                 self.steps = plan.into();
                 self.steps.retain(|step| !(self.only_network_faults && step.affects_processes()));
                 self.prepare_step(now_us);
@@ -184,7 +202,7 @@ impl Nemesis {
         let aim = if 0 < self.required_plans { Aim::Busiest } else { Aim::Any };
         let mut round: VecDeque<_> =
             first.into_iter().map(|episode| plans::episode(episode, aim, self.short)).collect();
-        let has_partitions = self.chosen.contains(&NemesisName::Partition);
+        let has_partitions = has_partitions(&self.chosen);
         if has_partitions {
             round.push_front(plans::lost_responses(self.short));
         }
@@ -193,8 +211,12 @@ impl Nemesis {
             let kills = self.chosen.contains(&NemesisName::Kill)
                 && (self.mix.is_none() || self.schedule.random.random());
             round.push_back(plans::stale_follower(self.short));
-            round.push_back(plans::two_candidates(self.short, self.settling, kills));
-            round.push_back(plans::three_leaders(self.short, self.settling));
+            // These plans need several messages to arrive in order, so noise often spoils them.
+            let attempts = if self.chosen.contains(&NemesisName::Network) { 3 } else { 1 };
+            for _ in 0..attempts {
+                round.push_back(plans::two_candidates(self.short, self.settling, kills));
+                round.push_back(plans::three_leaders(self.short, self.settling));
+            }
         }
         round.extend(others.into_iter().map(|other| plans::episode(other, Aim::Any, self.short)));
         if let Some(mix) = &self.mix {
@@ -273,7 +295,7 @@ impl Nemesis {
     /// When the next step is due without its trigger.
     pub(crate) fn next_deadline_us(&self) -> Option<u64> {
         let is_immediate = self.steps.front()?.trigger == Trigger::Immediately;
-        let timeout = if is_immediate { Duration::ZERO } else { self.patience };
+        let timeout = if is_immediate { Duration::ZERO } else { self.trigger_timeout };
         Some(self.plan_deadline_us.min(self.armed_us + timeout.as_micros() as u64))
     }
 
@@ -327,30 +349,69 @@ impl Nemesis {
         }
         Change::Inject(kind, groups)
     }
+
+    /// The chosen faults that are possible, but are not among those that took effect.
+    pub(crate) fn missing(&self, injected: &[Fault]) -> impl Iterator<Item = FaultKind> {
+        let first_forms = self.chosen.iter().map(|name| kinds(*name)[0]);
+        let first_forms = first_forms.filter(|_| self.only_plans.is_none());
+        first_forms.filter(|kind| injected.iter().all(|fault| fault.kind != *kind))
+    }
+
+    /// Says why some chosen faults did not take effect, and what to do about it.
+    pub(crate) fn describe_missing(&self, injected: &[Fault]) -> Vec<String> {
+        let impossible = self.impossible.iter().map(|kind| {
+            let (name, min) = (kind.name(), min_nodes(*kind));
+            format!("the {name} fault needs at least {min} nodes; raise --node-count")
+        });
+        let missing = self.missing(injected).map(|kind| {
+            let name = kind.name();
+            format!("no {name} fault was injected; raise --time-limit or lower --nemesis-interval")
+        });
+        impossible.chain(missing).collect()
+    }
 }
 
-/// Describes the chosen faults that are not among those that took effect.
-pub(crate) fn missing(options: &Options, injected: &[FaultKind]) -> Vec<String> {
-    if options.replay.only_plans.is_some() {
-        return Vec::new();
+/// Says what a pass with these options doesn't cover.
+pub(crate) fn untried(options: &Options) -> Vec<String> {
+    let chosen = options.faults();
+    let has = |names: &[NemesisName]| names.iter().any(|name| chosen.contains(name));
+    let has_network = has(&[NemesisName::Network]) || options.node_names().len() == 1;
+    let has_jitter = 0 < options.latency && options.latency_dist != LatencyDistribution::Constant;
+    let partitions = [NemesisName::Partition, NemesisName::OneWayPartition, NemesisName::Bridge];
+    let faults = [
+        (has_network || has(&partitions), "partitions"),
+        (has_network || has(&[NemesisName::Delay]) || has_jitter, "reordering"),
+        (has_network || has(&[NemesisName::Duplication]), "duplication"),
+        (has_network || has(&[NemesisName::Loss]), "random loss"),
+        (has(&[NemesisName::Pause]), "pauses"),
+        (has(&[NemesisName::Kill]), "kills"),
+    ];
+    let faults = faults.iter().filter(|(was_tried, _)| !was_tried).map(|(_, name)| *name);
+    let faults = Vec::from_iter(faults).join(", ");
+    let remedy = if options.node_names().len() == 1 { "pause,kill" } else { "all" };
+    let mut untried = Vec::new();
+    if !faults.is_empty() {
+        untried.push(format!("{faults}. Try them with --nemesis {remedy}"));
     }
-    let missing = options.nemesis.iter().map(|name| kinds(*name)[0]);
-    let missing: BTreeSet<_> = missing.filter(|kind| !injected.contains(kind)).collect();
-    let describe = |kind: FaultKind| match min_nodes(kind) {
-        min if options.node_names().len() < min => {
-            format!("the {} fault needs at least {min} nodes; raise --node-count", kind.name())
-        }
-        _ => format!(
-            "no {} fault was injected; raise --time-limit or lower --nemesis-interval",
-            kind.name()
-        ),
-    };
-    missing.into_iter().map(describe).collect()
+    if !options.simulate {
+        let text = "other timings. One run proves little, so try --simulate --test-count 100";
+        untried.push(text.to_owned());
+    }
+    untried
+}
+
+fn has_partitions(chosen: &[NemesisName]) -> bool {
+    chosen.iter().any(|name| kinds(*name)[0] == FaultKind::Partition)
 }
 
 /// The forms that a selected fault can take. The first one finds the most bugs.
 fn kinds(name: NemesisName) -> &'static [FaultKind] {
     match name {
+        NemesisName::All => unreachable!("the options replace it with its parts"),
+        // The noise provides the other network faults.
+        NemesisName::Network => {
+            &[FaultKind::Partition, FaultKind::Bridge, FaultKind::OneWayPartition]
+        }
         NemesisName::Partition => &[FaultKind::Partition, FaultKind::Bridge],
         NemesisName::OneWayPartition => &[FaultKind::OneWayPartition],
         NemesisName::Bridge => &[FaultKind::Bridge],

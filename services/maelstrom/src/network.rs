@@ -4,6 +4,8 @@
 //! anomalies. Messages to and from services have latency. Faults affect only messages between two
 //! nodes.
 
+mod noise;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use chassis::client::inject::Direction;
@@ -11,6 +13,7 @@ use fault_test::{FaultKind, Groups};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+pub(crate) use self::noise::Noise;
 use crate::message::{Address, Envelope};
 use crate::options::LatencyDistribution;
 
@@ -51,6 +54,7 @@ impl NetworkFault {
 pub(crate) struct Network {
     latency_ms: u64,
     fault: NetworkFault,
+    pub(crate) noise: Option<Noise>,
     /// The memory used by messages in flight, in bytes.
     pub(crate) bytes: usize,
     distribution: LatencyDistribution,
@@ -64,10 +68,17 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(latency_ms: u64, distribution: LatencyDistribution, random: StdRng) -> Self {
-        let fault = NetworkFault::default();
-        let queue = BTreeMap::new();
-        let held = BTreeMap::new();
-        Self { latency_ms, fault, bytes: 0, distribution, random, queue, queued: 0, held }
+        Self {
+            latency_ms,
+            fault: NetworkFault::default(),
+            noise: None,
+            bytes: 0,
+            distribution,
+            random,
+            queue: BTreeMap::new(),
+            queued: 0,
+            held: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn fault(&self) -> &NetworkFault {
@@ -91,6 +102,13 @@ impl Network {
         envelope.due_us = envelope.sent_us + self.draw_latency(envelope);
         if fault == Some(FaultKind::Delay) {
             envelope.due_us += self.random.random_range(0..=MAX_EXTRA_DELAY_US);
+        }
+        if let Some(noise) = self.noise.filter(|_| link(envelope).is_some()) {
+            let (delay_us, copy_us) = noise.apply(&mut self.random).ok_or("the noisy network")?;
+            envelope.due_us += delay_us;
+            if let Some(copy_us) = copy_us {
+                self.enqueue(Envelope { due_us: envelope.due_us + copy_us, ..envelope.clone() });
+            }
         }
         self.enqueue(envelope.clone());
         if is_hit && fault == Some(FaultKind::Duplication) {
@@ -157,7 +175,7 @@ pub(crate) fn involves_client(envelope: &Envelope) -> bool {
 }
 
 /// The two nodes of a message between different nodes.
-fn link(envelope: &Envelope) -> Option<(usize, usize)> {
+pub(crate) fn link(envelope: &Envelope) -> Option<(usize, usize)> {
     match (envelope.from, envelope.to) {
         (Address::Node(from), Address::Node(to)) if from != to => Some((from, to)),
         _ => None,

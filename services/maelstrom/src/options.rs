@@ -13,6 +13,9 @@ const LATENCY_LIMIT_MS: u64 = 60_000;
 const NODES_LIMIT: i64 = 1_000;
 const CLIENTS_LIMIT: usize = 10_000;
 const NUMBERS_LIMIT: usize = 1_000_000;
+/// The messages that a node may send by default, apart from flooding each request to its peers.
+const MESSAGES_PER_SECOND: f64 = 1_000.0;
+const MESSAGES_PER_REQUEST: usize = 10;
 const REPLAY: &str = "Replaying a shrunk run (the test prints these options)";
 
 // Not a doc comment, which clap would show as the help of the command.
@@ -88,10 +91,14 @@ pub struct Options {
     /// as long to serve requests again
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     pub convergence_timeout: Duration,
-    /// Run the nodes step by step in virtual time, which is fast and repeatable. The program must
-    /// support this, as those from `ensemble maelstrom new` do
+    /// Run the nodes step by step in virtual time, which is fast and repeatable. This works for
+    /// Python, JavaScript, Go built as WebAssembly, and the nodes from `ensemble maelstrom new`
     #[arg(long)]
     pub simulate: bool,
+    /// How many messages a simulated node may send per second, on average, before the test stops
+    /// it as a message storm [default: 1000, and more with --rate]
+    #[arg(long, value_name = "NUMBER", requires = "simulate")]
+    pub message_limit: Option<u32>,
     /// The seed for all random choices. With --simulate, the same seed gives the same run
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
@@ -153,6 +160,12 @@ impl fmt::Display for Replay {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Numbers(pub(crate) BTreeSet<u64>);
 
+impl Numbers {
+    pub(crate) fn has(&self, number: u64) -> bool {
+        self.0.contains(&number)
+    }
+}
+
 impl fmt::Display for Numbers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
@@ -195,6 +208,11 @@ pub enum WorkloadName {
 /// A fault that the user can choose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum NemesisName {
+    /// Every fault: network, pause and kill
+    All,
+    /// Everything that an asynchronous network can do: it partitions the nodes, and delays,
+    /// reorders, duplicates and drops messages, differently for each seed
+    Network,
     /// Splits the nodes into two groups, targeting the busiest node. Later faults add a bridge
     Partition,
     /// Blocks the messages between two groups in one direction
@@ -264,6 +282,26 @@ impl Options {
     pub fn client_count(&self) -> usize {
         let Concurrency { count, is_per_node } = self.concurrency;
         (count * if is_per_node { self.node_names().len() } else { 1 }).min(CLIENTS_LIMIT)
+    }
+
+    /// The chosen faults, with `all` replaced by its parts. `network` includes `partition`.
+    pub(crate) fn faults(&self) -> BTreeSet<NemesisName> {
+        let mut faults = BTreeSet::from_iter(self.nemesis.iter().copied());
+        if faults.remove(&NemesisName::All) {
+            faults.extend([NemesisName::Network, NemesisName::Pause, NemesisName::Kill]);
+        }
+        if faults.contains(&NemesisName::Network) {
+            faults.remove(&NemesisName::Partition);
+        }
+        faults
+    }
+
+    /// How many messages each node may send per second of a simulation, on average.
+    pub(crate) fn message_limit(&self) -> f64 {
+        // A request may make every node send a message to every other one, and get a response.
+        let per_request = 2 * self.node_names().len() + MESSAGES_PER_REQUEST;
+        let default = MESSAGES_PER_SECOND + self.rate * per_request as f64;
+        self.message_limit.map_or(default, f64::from)
     }
 
     /// Whether the logs or the messages are printed during the run.

@@ -13,18 +13,25 @@ use tokio::process::Child;
 
 use crate::directory::WorkingDirectory;
 use crate::mistake::excerpt;
+use crate::runtimes::{BUILD_GO, Runtimes, START_VARIABLE, is_plain_go_binary};
 
 const HEAD_BYTES: u64 = 512;
-/// Tells a node that it is simulated, and at which virtual time it starts.
-const START_VARIABLE: &str = "ENSEMBLE_NODE_START_US";
+const WEBASSEMBLY_MAGIC: &[u8] = b"\0asm";
 
 pub(crate) struct Program {
     /// As the user wrote it.
     name: String,
-    words: Vec<OsString>,
+    /// The words before the program's name, if the system cannot run it on its own.
+    interpreter: Vec<OsString>,
+    bin: PathBuf,
+    /// Whether `bin` is a path, rather than the name of a program in `PATH`.
+    is_file: bool,
+    arguments: Vec<OsString>,
     /// The `#!` line of a script.
     first_line: Option<String>,
-    pub(crate) directory: WorkingDirectory,
+    is_webassembly: bool,
+    /// `None` in real time.
+    runtimes: Option<Runtimes>,
 }
 
 impl Program {
@@ -32,25 +39,39 @@ impl Program {
     pub(crate) fn find(
         bin: &Path,
         arguments: &[OsString],
-        directory: WorkingDirectory,
+        runtimes: Option<Runtimes>,
     ) -> Result<Self> {
-        let name = bin.display().to_string();
-        let mut program = Self { name, words: Vec::new(), first_line: None, directory };
         let candidates = [bin.to_owned(), bin.with_extension(EXE_EXTENSION)];
         let candidates = &candidates[..if EXE_EXTENSION.is_empty() { 1 } else { 2 }];
-        match candidates.iter().find(|path| path.exists()) {
-            Some(path) => program.inspect(program.directory.locate(path)?)?,
-            None => program.words.push(bin.into()),
+        let file = candidates.iter().find(|path| path.exists());
+        let mut program = Self {
+            name: bin.display().to_string(),
+            interpreter: Vec::new(),
+            bin: file.map_or(bin, PathBuf::as_path).to_owned(),
+            is_file: file.is_some(),
+            arguments: arguments.to_vec(),
+            first_line: None,
+            is_webassembly: false,
+            runtimes,
+        };
+        if let Some(path) = file {
+            program.inspect(path)?;
         }
-        program.words.extend_from_slice(arguments);
         Ok(program)
     }
 
-    fn inspect(&mut self, path: PathBuf) -> Result<()> {
+    /// Whether one of the runtimes simulates the program, as far as its first bytes tell.
+    pub(crate) fn has_runtime(&self) -> bool {
+        let interpreter = self.first_line.as_ref().or((!self.is_file).then_some(&self.name));
+        self.is_webassembly
+            || interpreter.is_some_and(|name| name.contains("python") || name.contains("node"))
+    }
+
+    fn inspect(&mut self, path: &Path) -> Result<()> {
         let name = &self.name;
         ensure!(path.is_file(), "{name} is not a file; pass your node's executable to --bin");
         let mut head = Vec::new();
-        let read = File::open(&path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+        let read = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
         read.with_context(|| format!("cannot read {name}"))?;
         let text = String::from_utf8_lossy(&head);
         let line = text.split('\n').next().unwrap_or_default();
@@ -63,9 +84,24 @@ impl Program {
                 excerpt(line)
             );
             if !RUNS_SCRIPTS {
-                self.words.extend(interpreter_on_windows(interpreter));
+                self.interpreter = interpreter_on_windows(interpreter);
             }
             self.first_line = Some(excerpt(line));
+        } else if head.starts_with(WEBASSEMBLY_MAGIC) {
+            let Some(runtimes) = &self.runtimes else {
+                bail!(
+                    "{name} is a WebAssembly module, which runs only with --simulate. For a test \
+                     in real time, build a native binary, as with `go build`."
+                );
+            };
+            self.interpreter = runtimes.wasi_host().into();
+            self.is_webassembly = true;
+        } else if self.runtimes.is_some() && is_plain_go_binary(path)? {
+            bail!(
+                "{name} is a native Go binary, which cannot be simulated. In its package's \
+                 directory, build it as WebAssembly:\n    {BUILD_GO}\nThen test it with --bin \
+                 node.wasm. That needs Go 1.21 or later, and Node.js."
+            );
         } else if !head.contains(&0) && !matches!(&*extension, "bat" | "cmd") {
             let remedy = match &*extension {
                 "py" => "Make `#!/usr/bin/env python3` its first line",
@@ -80,25 +116,28 @@ impl Program {
                 excerpt(&line.replace('\u{feff}', "<byte order mark>"))
             );
         }
-        self.words.push(path.into());
         Ok(())
     }
 
-    /// Starts the process of a node. In a simulation, `start_us` is the virtual time.
+    /// Starts the process of a node. `now_us` is the virtual time of a simulation.
     pub(crate) fn spawn(
         &self,
         node: &str,
+        directory: &WorkingDirectory,
         seed: u32,
-        start_us: Option<u64>,
+        now_us: u64,
     ) -> Result<(Child, ProcessGroup)> {
-        let mut command = Command::new(&self.words[0]);
-        command.args(&self.words[1..]);
-        command.current_dir(&self.directory.path).env("PWD", &self.directory.path);
+        let bin = if self.is_file { directory.locate(&self.bin)? } else { self.bin.clone() };
+        let words = [&self.interpreter[..], &[bin.into()], &self.arguments].concat();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
+        command.current_dir(&directory.path).env("PWD", &directory.path);
         command.env("ENSEMBLE_NODE_SEED", seed.to_string()).env_remove(START_VARIABLE);
-        if let Some(start_us) = start_us {
-            command.env(START_VARIABLE, start_us.to_string());
-            // Otherwise Python iterates over a set of strings in a different order in each run.
-            command.env("PYTHONHASHSEED", "0");
+        if let Some(runtimes) = &self.runtimes {
+            command.env(START_VARIABLE, now_us.to_string());
+            if !self.is_webassembly {
+                runtimes.preload(&mut command).context("choose an --output with a simpler path")?;
+            }
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         ProcessGroup::spawn(command).map_err(|error| self.explain(node, &error))
@@ -107,6 +146,10 @@ impl Program {
     fn explain(&self, node: &str, error: &io::Error) -> Error {
         let name = &self.name;
         let reason = match (&self.first_line, error.kind()) {
+            (_, ErrorKind::NotFound) if self.is_webassembly => format!(
+                "{name} is simulated in Node.js, but there is no program `node`. Install Node.js \
+                 18 or later."
+            ),
             (_, ErrorKind::PermissionDenied) => {
                 format!("{name} is not executable. Run `chmod +x {name}`.")
             }

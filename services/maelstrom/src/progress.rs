@@ -6,9 +6,10 @@ use std::ops::Range;
 
 use fault_test::{CheckResult, History, Operation, Violation};
 use history::checkers::operations::{is_final, node, seconds};
+use history::checkers::register::was_served;
 
 /// A kind of request that never succeeds fails the test once it has been tried this many times.
-/// With fewer attempts, all of them might hit a fault or a false precondition.
+/// With fewer attempts, all of them might hit a fault.
 const MIN_ATTEMPTS: usize = 10;
 /// How many of the unsuccessful requests a violation shows.
 const SHOWN_LIMIT: usize = 3;
@@ -22,7 +23,7 @@ pub(crate) fn check_each_kind(history: &History) -> CheckResult {
         attempts.entry(operation.name).or_default().push(index);
     }
     let checked = attempts.len();
-    attempts.retain(|name, _| history.succeeded(name).next().is_none());
+    attempts.retain(|name, _| !history.of(name).any(|(_, request)| was_served(request)));
     let result = |violation| {
         let title = "Each kind of request succeeds at least once";
         CheckResult::new("test/progress", title, checked, violation).timing_dependent()
@@ -56,7 +57,7 @@ pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> Chec
         |violation| CheckResult::new("test/recovery", title, checked, violation).timing_dependent();
     let Some(Outage { period_us, names, has_tried_all_nodes }) = outage else {
         let result = result(find_silent_node(history));
-        if history.operations.iter().all(|operation| operation.response().is_none()) {
+        if !history.operations.iter().any(was_served) {
             return result.inconclusive("no request has ever succeeded");
         }
         let seen = describe_idle_nodes(history).filter(|_| result.violation.is_none());
@@ -66,9 +67,9 @@ pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> Chec
     let attempts =
         attempts.filter(|(_, request)| !is_final(request) && period_us.contains(&request.began_us));
     let attempts: Vec<_> = attempts.map(|(index, _)| index).collect();
-    let successes = names.iter().flat_map(|name| history.succeeded(name));
-    let successes = successes.filter(|(_, operation, _)| !is_final(operation));
-    let last_us = successes.map(|(_, operation, _)| operation.ended_us).max().unwrap_or(0);
+    let requests = names.iter().flat_map(|name| history.of(name)).map(|(_, request)| request);
+    let successes = requests.filter(|request| !is_final(request) && was_served(request));
+    let last_us = successes.map(|request| request.ended_us).max().unwrap_or(0);
     let reason = format!(
         "no {} has succeeded since {}, although the clients sent {} of them between {} and {} with \
          no fault active",
@@ -88,8 +89,7 @@ pub(crate) fn check_recovery(history: &History, outage: Option<&Outage>) -> Chec
 /// The nodes that must serve a final request. The set is empty if only the leader serves clients,
 /// because any node may end up as a follower.
 pub(crate) fn serving_nodes(history: &History, faults: usize) -> BTreeSet<&str> {
-    let successes =
-        history.operations.iter().filter(|call| !is_final(call) && call.response().is_some());
+    let successes = history.operations.iter().filter(|call| !is_final(call) && was_served(call));
     let nodes: Vec<_> = successes.map(node).collect();
     let changes = nodes.windows(2).filter(|pair| pair[0] != pair[1]).count();
     let has_only_a_leader = changes < MIN_CHANGES + 2 * faults;
@@ -141,7 +141,7 @@ pub(crate) fn check_availability(history: &History, required: f64) -> CheckResul
     let operations =
         history.operations.iter().enumerate().filter(|(_, request)| !is_final(request));
     let total = operations.clone().count();
-    let unsuccessful = operations.filter(|(_, operation)| operation.response().is_none());
+    let unsuccessful = operations.filter(|(_, operation)| !was_served(operation));
     let unsuccessful: Vec<_> = unsuccessful.map(|(index, _)| index).collect();
     let is_violated = ((total - unsuccessful.len()) as f64) < required * total as f64;
     let violation = is_violated.then(|| Violation {

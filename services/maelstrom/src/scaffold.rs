@@ -9,6 +9,8 @@ use anyhow::{Context, ensure};
 use chassis::platform::set_file_mode;
 use clap::ValueEnum;
 
+use crate::runtimes::BUILD_GO;
+
 /// The language of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Language {
@@ -47,7 +49,7 @@ impl Language {
         };
         match self {
             Self::Python => vec![test("./node.py")],
-            Self::Go => vec!["go build".to_owned(), test(&format!("./node{EXE_SUFFIX}"))],
+            Self::Go => vec![BUILD_GO.to_owned(), test("./node.wasm")],
             Self::Javascript => vec![test("./node.mjs")],
             Self::Rust => vec![
                 "cargo build --target-dir target".to_owned(),
@@ -78,6 +80,9 @@ pub fn create(directory: &Path, language: Language) -> anyhow::Result<String> {
     lines.push(format!("\nTest it:\n\n  cd {}", shell_word(directory)));
     lines.extend(language.commands().iter().map(|command| format!("  {command}")));
     lines.push("\nLeave out --simulate to run the same test in real time.".to_owned());
+    if language == Language::Go {
+        lines.push(format!("For that, run `go build` and pass ./node{EXE_SUFFIX} to --bin."));
+    }
     Ok(lines.join("\n") + "\n")
 }
 

@@ -26,11 +26,10 @@ const SCRATCH: &str = "scratch";
 const WAITING_LIMIT: usize = 2;
 
 const USUAL_CAUSES: &str = "The usual causes are:
-  - the real clock: use the node's clock and timers instead
-  - unseeded randomness, including UUIDs and process ids: use the node's random generator
-  - threads: do all work in handlers and timers
-  - the iteration order of a set or map: sort it first
-  - files that the nodes share, or that are outside the working directory";
+  - files outside the working directory
+  - an order or a value that depends on memory addresses, such as a Python set of objects
+  - in a program with its own step lines: the real clock, threads, unseeded randomness, or the
+    iteration order of a hash map";
 
 /// Simulates runs of the user's program. Dropping it kills all children of this process.
 pub struct Search {
@@ -53,8 +52,9 @@ impl Search {
         Ok(Self { directory, is_interrupted, runs: 0, _descendants: Descendants::adopt() })
     }
 
-    /// Tries `count` seeds from `first` on. Returns the first run that doesn't pass, or else the
-    /// last run, and calls `on_pass` with each run before it.
+    /// Tries `count` seeds from `first` on, until one fails or is cut short, and returns that run.
+    /// Otherwise it returns the first inconclusive run, or else the last run. It calls `on_run`
+    /// with each run that doesn't end the search.
     ///
     /// # Errors
     ///
@@ -64,19 +64,28 @@ impl Search {
         options: &Options,
         first: u64,
         count: u64,
-        on_pass: impl Fn(&Trial),
+        mut on_run: impl FnMut(&Trial),
     ) -> Result<Trial> {
         let seed = |number| Some(first.wrapping_add(number));
         let candidates = (0..count).map(|number| Options { seed: seed(number), ..options.clone() });
-        let is_last = |trial: &Trial| {
-            let is_last = trial.test_run.verdict() != Verdict::Passed
-                || trial.options.seed == seed(count - 1);
-            if !is_last {
-                on_pass(trial);
+        // An inconclusive run may be bad luck, and a later seed may still show a violation.
+        let mut inconclusive = None;
+        let is_wanted = |trial: &Trial| {
+            let verdict = trial.test_run.verdict();
+            let is_last = trial.options.seed == seed(count - 1) && inconclusive.is_none();
+            if verdict == Verdict::Failed || trial.is_cut_short || is_last {
+                return true;
             }
-            is_last
+            if verdict == Verdict::Inconclusive {
+                inconclusive.get_or_insert_with(|| trial.options.without_printing());
+            }
+            on_run(trial);
+            false
         };
-        Ok(self.find(candidates, None, is_last).await?.expect("the last run is accepted"))
+        if let Some(trial) = self.find(candidates, None, is_wanted).await? {
+            return Ok(trial);
+        }
+        Ok(self.find(inconclusive, None, |_| true).await?.expect("a run was inconclusive"))
     }
 
     /// Runs a trial again. If the second run differs, it explains how, and what may be the cause.
@@ -105,7 +114,7 @@ impl Search {
         &mut self,
         candidates: impl IntoIterator<Item = Options>,
         deadline: Option<Instant>,
-        is_wanted: impl Fn(&Trial) -> bool,
+        mut is_wanted: impl FnMut(&Trial) -> bool,
     ) -> Result<Option<Trial>> {
         let mut candidates = candidates.into_iter().peekable();
         // The printed lines of parallel runs would be mixed up.
@@ -121,7 +130,7 @@ impl Search {
         let found = loop {
             if let Some(result) = finished.remove(&next) {
                 next += 1;
-                if result.as_ref().map_or(true, &is_wanted) {
+                if result.as_ref().map_or(true, &mut is_wanted) {
                     break result.map(Some);
                 }
             } else if running.len() < cores

@@ -14,6 +14,7 @@ use anyhow::Result;
 use history::checkers::operations::is_final;
 
 use crate::host::STOP_UNIT_US;
+use crate::nemesis::NOISE_PLAN;
 use crate::options::{Numbers, Options, Replay};
 use crate::search::Search;
 use crate::trial::Trial;
@@ -34,6 +35,8 @@ pub struct Shrinker {
     best: Outline,
     /// That run, unless it is still the original.
     trial: Option<Trial>,
+    /// Whether a deadline has kept a candidate from being tried.
+    is_out_of_time: bool,
 }
 
 /// What the shrinker needs to know about a run.
@@ -62,15 +65,21 @@ impl Shrinker {
             guarantee,
             best: Outline::new(trial),
             trial: None,
+            is_out_of_time: false,
         })
     }
 
-    /// Returns the smallest run that it finds within this real time, if any.
+    /// Returns the smallest run that it finds within this real time, if any, and whether it has
+    /// run out of time before it has tried everything.
     ///
     /// # Errors
     ///
     /// The program cannot be started, or a file cannot be written.
-    pub async fn run(mut self, search: &mut Search, limit: Duration) -> Result<Option<Trial>> {
+    pub async fn run(
+        mut self,
+        search: &mut Search,
+        limit: Duration,
+    ) -> Result<(Option<Trial>, bool)> {
         let started = Instant::now();
         self.try_all(search, self.best.suspects(), started + limit / 2).await?;
         let deadline = started + limit;
@@ -92,7 +101,7 @@ impl Shrinker {
             self.remove(search, |replay| &mut replay.only_plans, deadline).await?;
             self.remove(search, |replay| &mut replay.only_requests, deadline).await?;
             if self.best.size == size {
-                return Ok(self.trial);
+                return Ok((self.trial, self.is_out_of_time));
             }
         }
     }
@@ -145,6 +154,7 @@ impl Shrinker {
                 && Outline::new(trial).size < self.best.size
         };
         let Some(trial) = search.find(candidates, Some(deadline), is_better).await? else {
+            self.is_out_of_time |= deadline <= Instant::now();
             return Ok(None);
         };
         self.best = Outline::new(&trial);
@@ -180,11 +190,13 @@ impl Outline {
     /// A run without faults, and then runs with only a few plans from around the violation.
     fn suspects(&self) -> Vec<Replay> {
         let plans = self.replay.only_plans.clone().unwrap_or_default().0;
+        let noise = plans.get(&NOISE_PLAN);
         let mut groups = Vec::new();
         for (first, last) in SUSPECTS {
             let positions = plans.iter().zip(1 - self.earlier_plans as isize..);
             let group = positions.filter(|(_, position)| (first..=last).contains(position));
-            let group = Numbers(group.map(|(plan, _)| *plan).collect());
+            // The violation may need the noise. If it doesn't, the noise is removed later.
+            let group = Numbers(group.map(|(plan, _)| plan).chain(noise).copied().collect());
             if !group.0.is_empty() && group.0 != plans && !groups.contains(&group) {
                 groups.push(group);
             }

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::host::{BACKLOG_MIB, Choices, Effect, Host, Input};
 use crate::lock_step::{self, Nodes, StepOutput};
 use crate::message::StepLine;
-use crate::mistake::Mistake;
+use crate::mistake::excerpt;
 use crate::options::Options;
 use crate::process::{Output, Process, Reader};
 use crate::transcript::Transcript;
@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The real time between `init_ok` and the first step line.
 const EXTENSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// On a busy machine, the timeouts are up to this many times as long.
-const PATIENCE_LIMIT: u32 = 10;
+const SLOWDOWN_LIMIT: u32 = 10;
 const TICK: Duration = Duration::from_millis(200);
 /// The maximum number of messages from one step.
 const STEP_MESSAGES: usize = 100_000;
@@ -39,6 +39,8 @@ pub struct Trial {
     pub events: Vec<(u64, String)>,
     /// Whether the run ended at a limit or by an interruption, so that repeating it is no use.
     pub is_cut_short: bool,
+    /// Whether the program itself has to keep away from the real clock and from threads.
+    pub is_self_simulated: bool,
     pub(crate) choices: Choices,
     pub(crate) transcript: Transcript,
     lost: Option<LostValue>,
@@ -97,6 +99,7 @@ impl Trial {
             test_run,
             events,
             is_cut_short,
+            is_self_simulated: cluster.is_self_simulated(),
             choices,
             transcript,
             lost,
@@ -198,10 +201,11 @@ impl Processes<'_> {
         output: &mut StepOutput,
     ) -> Result<Option<Input<'static>>> {
         let node = self.nodes[index].as_mut().expect("the node is running");
+        let name = self.cluster.names[index].clone();
         let mut bytes = 0;
         let mut waited = Duration::ZERO;
         let mut responded_at = None;
-        let mistake = loop {
+        let reason = loop {
             let mut line = Vec::new();
             bytes += node.lines.read_until(b'\n', &mut line)?;
             if let Some(step) = StepLine::parse(&line) {
@@ -209,13 +213,20 @@ impl Processes<'_> {
                     self.cluster.record_log(now_us, index, &log)?;
                 }
                 self.cluster.record_state(now_us, index, &step)?;
+                if let Some(what) = &step.escape {
+                    break format!(
+                        "{name} escaped the simulation: it {}. That says nothing about its \
+                         algorithm; test it without --simulate.",
+                        excerpt(what)
+                    );
+                }
                 self.has_extension = true;
                 node.timeout = STEP_TIMEOUT;
                 output.wake_us = step.wake_us;
                 return Ok(None);
             } else if STEP_MESSAGES < output.lines.len() || BACKLOG_MIB << 20 < bytes {
                 output.lines.truncate(1);
-                break Mistake::EndlessOutput { line: node.input.clone() };
+                break endless_step(&name, "kept sending messages in one step", &node.input);
             } else if !line.is_empty() {
                 responded_at.get_or_insert(waited);
                 output.lines.push(line);
@@ -227,7 +238,7 @@ impl Processes<'_> {
                 next = node.reader.next() => match next {
                     Output::Lines(lines) => node.lines = Cursor::new(lines),
                     Output::Log(log) => self.cluster.record_log(now_us, index, &log)?,
-                    Output::Mistake(mistake) => break mistake,
+                    Output::Mistake(mistake) => return Ok(Some(Input::Mistake(index, mistake))),
                     Output::Exited(exit) => {
                         let exit = self.cluster.explain_exit(index, exit);
                         return Ok(Some(Input::Exited(index, exit)));
@@ -240,25 +251,35 @@ impl Processes<'_> {
             if !self.has_extension && responded_at.is_some_and(|at| at + EXTENSION_TIMEOUT < waited)
             {
                 bail!(
-                    "{} wrote no step line after init, so the program doesn't support --simulate. \
-                     Run it without --simulate, move your handlers into a node from `ensemble \
-                     maelstrom new`, or add the extension that \
-                     services/maelstrom/OPERATIONS.md#the-simulation-protocol describes.",
-                    self.cluster.names[index]
+                    "{name} wrote no step line after init, so the program doesn't support \
+                     --simulate. Only Python, JavaScript and WebAssembly are simulated without the \
+                     program's help. Run it without --simulate, or add the extension that \
+                     services/maelstrom/OPERATIONS.md#the-simulation-protocol describes."
                 );
             }
             if node.timeout < waited {
                 let seconds = node.timeout.as_secs();
-                break Mistake::EndlessStep { line: node.input.clone(), seconds };
+                let what = format!("did not finish a step within {seconds} s of real time");
+                break endless_step(&name, &what, &node.input);
             }
         };
-        Ok(Some(Input::Mistake(index, mistake)))
+        Ok(Some(Input::Stop(reason)))
     }
+}
+
+/// Explains a step that doesn't end. The same code may well work in real time.
+fn endless_step(node: &str, what: &str, input: &str) -> String {
+    format!(
+        "{node} {what}. Its input was:\n    {}\nIn a simulation, no time passes and no message \
+         arrives until the node waits for a message or a timer. Look for an endless loop, a loop \
+         that waits by spinning, a real sleep or real I/O, or test it without --simulate.",
+        excerpt(input)
+    )
 }
 
 /// How much a tick counts toward a timeout. It counts less if the machine is busy, but measuring
 /// that is only worthwhile once a step is slow.
 fn weigh_tick(waited: Duration) -> Duration {
     let slowdown = if waited < 2 * TICK { 1 } else { overload::probe() / 2 };
-    TICK / slowdown.clamp(1, PATIENCE_LIMIT)
+    TICK / slowdown.clamp(1, SLOWDOWN_LIMIT)
 }

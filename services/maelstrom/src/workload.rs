@@ -89,6 +89,9 @@ pub trait Workload {
         None
     }
 
+    /// Notes that a request was turned away without any effect, as by a node that doesn't lead.
+    fn on_rejection(&mut self, _request: &Request) {}
+
     /// The next final read of a client, or `None` if it has nothing more to read.
     fn final_request(&mut self, _client: usize) -> Option<Request> {
         None

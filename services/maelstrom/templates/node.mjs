@@ -1,19 +1,11 @@
 #!/usr/bin/env node
 // A node that speaks Maelstrom's protocol: one JSON message per line on standard input and output.
 // Log with console.error, never with console.log: standard output is the network.
-// Use node.now, node.random, node.every and node.after, and only synchronous file operations, so
-// that `--simulate` can repeat a run exactly.
 
-import { createHash } from "node:crypto";
-import { syncBuiltinESMExports } from "node:module";
-import process from "node:process";
 import { createInterface } from "node:readline";
 import timers from "node:timers/promises";
 
 const NOT_SUPPORTED = 10;
-// Ensemble's tester sets the seed in every test, and the start time only in a simulation.
-const { ENSEMBLE_NODE_SEED: SEED, ENSEMBLE_NODE_START_US: START_US } = process.env;
-const IS_SIMULATED = START_US !== undefined;
 
 /** Converts the values that JSON lacks. */
 function toPlain(_key, value) {
@@ -26,84 +18,71 @@ class Node {
   id = null;
   /** The names of all other nodes. */
   peers = [];
-  #lastMessageId = 0;
-  #handlers = new Map([["init", (request) => this.init(request)]]);
-  /** The timers of a simulation, sorted by due time. */
-  #timers = [];
-  #virtualUs = Number(START_US);
-  #seed = SEED ?? Math.random();
-  #draws = 0;
-  #describe = () => undefined;
-  #reportedState = "null";
-
-  constructor() {
-    if (IS_SIMULATED) {
-      // Make the built-in clocks, timers and randomness repeatable too.
-      Date.now = performance.now = () => this.now();
-      Math.random = () => this.random();
-      globalThis.setTimeout = (action, delay, ...values) =>
-        this.#schedule({ action, delay, values, repeats: false });
-      globalThis.setInterval = (action, delay, ...values) =>
-        this.#schedule({ action, delay, values, repeats: true });
-      globalThis.clearTimeout = globalThis.clearInterval = (timer) => {
-        this.#timers = this.#timers.filter((other) => other !== timer);
-      };
-      timers.setTimeout = (delay, value) => new Promise((done) => setTimeout(done, delay, value));
-      syncBuiltinESMExports();
-    }
-  }
-
-  /** Returns the time in whole milliseconds since an arbitrary moment. */
-  now() {
-    return IS_SIMULATED ? Math.floor(this.#virtualUs / 1000) : Date.now();
-  }
-
+  /** Returns the time in whole milliseconds. */
+  now = () => Date.now();
   /** Returns a random number that is at least 0 and less than 1. */
-  random() {
-    this.#draws += 1;
-    const hash = createHash("sha256").update(`${this.#seed} ${this.#draws}`).digest();
-    return hash.readUIntBE(0, 6) / 2 ** 48;
-  }
+  random = () => Math.random();
+  #handlers = new Map([["init", (request) => this.init(request)]]);
+  #lastMessageId = 0;
+  /** It starts at random, so that a response from before a restart can't match a new request. */
+  #lastRpcId = Math.ceil(Math.random() * 1e6) * 1e6;
+  #pendingRpcs = new Map();
+  #describe = null;
+  #reportedState = "null";
+  #nextTurn = null;
+  #currentMessage = null;
 
-  /** Sets the function that handles the messages of this type. */
+  /** Sets the function that handles the messages of this type. It may be async. */
   on(type, handler) {
     this.#handlers.set(type, handler);
   }
 
   /** Runs a function once, after this delay or 1 ms, whichever is longer. */
   after(milliseconds, action) {
-    setTimeout(() => {
-      if (!this.id) return this.after(1, action); // Wait for `init`.
-      action();
-      if (!IS_SIMULATED) this.#reportStep({});
-    }, milliseconds).unref();
+    setTimeout(() => (this.id ? this.#call(action) : this.after(1, action)), milliseconds);
   }
 
   /** Runs a function periodically after `init`, for example to retry. */
   every(milliseconds, action) {
     this.after(milliseconds, () => {
-      action();
+      this.#call(action);
       this.every(milliseconds, action);
     });
   }
 
-  /** Sets a function that returns an object for the report to show after each step. */
+  /** Sets a function that returns an object for the report to show whenever it changes. */
   state(describe) {
-    this.#describe = describe;
+    // Only Ensemble's tester sets this variable. The original Maelstrom accepts only messages.
+    if (process.env.ENSEMBLE_NODE_SEED) this.#describe = describe;
   }
 
   /** Sends a message, which may get lost. Returns the `in_reply_to` of its response. */
   send(destination, body) {
-    this.#lastMessageId += 1;
-    const numbered = { ...body, msg_id: this.#lastMessageId };
-    const line = JSON.stringify({ src: this.id, dest: destination, body: numbered });
-    process.stdout.write(`${line}\n`);
-    return this.#lastMessageId;
+    return this.#write(destination, body, ++this.#lastMessageId);
   }
 
   /** Responds to a request. The type is the request's plus `_ok`, unless you give one. */
   reply({ src, body }, fields = {}) {
     this.send(src, { type: `${body.type}_ok`, in_reply_to: body.msg_id, ...fields });
+  }
+
+  /**
+   * Sends a request and returns the body of its response. An error response is thrown as an error
+   * with its `code`. A timeout has the code 0, and means that the request may still take effect.
+   */
+  async rpc(destination, body, timeoutMs = 1000) {
+    const id = this.#write(destination, body, ++this.#lastRpcId);
+    let timer;
+    const response = await new Promise((resolve) => {
+      this.#pendingRpcs.set(id, resolve);
+      timer = setTimeout(resolve, timeoutMs, { type: "error", code: 0, text: "timed out" });
+    });
+    clearTimeout(timer);
+    this.#pendingRpcs.delete(id);
+    this.#reportState();
+    if (response.type !== "error") return response;
+    const error = new Error(`${body.type} to ${destination} failed: ${response.text}`);
+    throw Object.assign(error, { code: response.code, text: response.text });
   }
 
   /** Handles `init`. If you have your own handler, say to load a file, call this first. */
@@ -114,55 +93,50 @@ class Node {
     this.reply(request);
   }
 
-  /** Handles messages and timers until standard input ends. */
+  /** Handles messages until standard input ends, and then exits. */
   async run() {
     for await (const line of createInterface({ input: process.stdin })) {
-      const { now_us: nowUs, ...event } = JSON.parse(line);
-      this.#virtualUs = nowUs;
-      if (event.body) {
-        this.#handle(event);
-      } else {
-        const timer = this.#timers.shift();
-        if (timer.repeats) this.#schedule(timer);
-        timer.action(...timer.values);
-      }
-      await this.#reportStep(event);
+      this.#currentMessage = JSON.parse(line);
+      this.#call(() => this.#handle(this.#currentMessage));
+      await this.#reportState();
+      this.#currentMessage = null;
     }
-  }
-
-  #schedule(timer) {
-    timer.dueUs = this.#virtualUs + Math.ceil(Math.max(timer.delay || 0, 1)) * 1000;
-    timer.ref = timer.unref = () => timer;
-    timer.refresh = () => this.#schedule(timer);
-    clearTimeout(timer);
-    this.#timers.push(timer);
-    this.#timers.sort((a, b) => a.dueUs - b.dueUs);
-    return timer;
-  }
-
-  /** Tells the tester that the step is over, when the next timer is due, and any new state. */
-  async #reportStep(event) {
-    if (!SEED) return;
-    // The step lasts until the async functions that it resumed have run, and its log is written.
-    await timers.setImmediate();
-    if (process.stderr.writableLength > 0) {
-      await new Promise((resolve) => process.stderr.write("", resolve));
-    }
-    const step = { id: event.id, wake_us: this.#timers[0]?.dueUs };
-    const text = JSON.stringify(this.#describe() ?? null, toPlain);
-    if (text !== this.#reportedState) step.state = JSON.parse(text);
-    this.#reportedState = text;
-    if (IS_SIMULATED || step.state) process.stdout.write(`${JSON.stringify({ step })}\n`);
+    process.stdout.write("", () => process.exit(0));
   }
 
   #handle(message) {
     const { type, in_reply_to: inReplyTo } = message.body;
-    const handler = this.#handlers.get(type);
-    if (handler) {
-      handler(message);
-    } else if (inReplyTo === undefined) {
-      this.reply(message, { type: "error", code: NOT_SUPPORTED, text: `no ${type} handler` });
-    }
+    if (this.#pendingRpcs.has(inReplyTo)) return this.#pendingRpcs.get(inReplyTo)(message.body);
+    if (this.#handlers.has(type)) return this.#handlers.get(type)(message);
+    if (inReplyTo !== undefined) return; // Nobody is waiting for this response.
+    this.reply(message, { type: "error", code: NOT_SUPPORTED, text: `no ${type} handler` });
+  }
+
+  #write(dest, body, id) {
+    const line = JSON.stringify({ src: this.id, dest, body: { ...body, msg_id: id } });
+    process.stdout.write(`${line}\n`);
+    this.#reportState();
+    return id;
+  }
+
+  /** Runs a handler or a timer. If it is async, the state may change again when it finishes. */
+  async #call(action) {
+    this.#reportState();
+    await action();
+    this.#reportState();
+  }
+
+  /** Reports a changed state, once the current code and the functions that it resumes have run. */
+  async #reportState() {
+    if (!this.#describe) return;
+    if (this.#nextTurn) return this.#nextTurn; // A report is already scheduled.
+    this.#nextTurn = timers.setImmediate();
+    await this.#nextTurn;
+    this.#nextTurn = null;
+    const state = JSON.stringify(this.#describe() ?? null, toPlain);
+    if (state === this.#reportedState) return;
+    this.#reportedState = state;
+    process.stdout.write(`{"step":{"id":${this.#currentMessage?.id ?? null},"state":${state}}}\n`);
   }
 }
 

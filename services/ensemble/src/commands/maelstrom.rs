@@ -30,7 +30,7 @@ const EXAMPLES: &str = "Examples:
   ensemble maelstrom new echo --language python
   ensemble maelstrom test -w echo --bin echo/node.py --node-count 1 --time-limit 10
   ensemble maelstrom test -w broadcast --bin ./node.py --time-limit 20 --nemesis partition
-  ensemble maelstrom test -w lin-kv --bin ./node.py --simulate --nemesis partition --test-count 30
+  ensemble maelstrom test -w lin-kv --bin ./node.py --simulate --nemesis all --test-count 30
 
 Exit codes: 0 passed; 1 the test could not run; 2 usage error; 3 failed; 4 inconclusive";
 
@@ -74,7 +74,7 @@ struct Test {
     #[command(flatten)]
     options: Options,
     /// Run the test with this many seeds, stopping at the first run that does not pass. With
-    /// --simulate, the runs use all cores
+    /// --simulate, the runs use all cores, and only a failure or a limit stops them
     #[arg(long, value_name = "NUMBER", default_value_t = 1,
         value_parser = value_parser!(u64).range(1..))]
     test_count: u64,
@@ -117,11 +117,15 @@ impl Test {
             return self.simulate(first, &output, signals, context).await.map(show::exit_code);
         }
         let mut verdict = Verdict::Passed;
-        for seed in (0..self.test_count).map(|number| first.wrapping_add(number)) {
+        for number in 0..self.test_count {
+            let seed = first.wrapping_add(number);
             output.remove_previous_run()?;
             let test_run = self.run_once(seed, &output, async || signals.next().await).await?;
             self.report(seed, &test_run, &output, context)?;
             verdict = test_run.verdict();
+            if verdict == Verdict::Inconclusive {
+                self.report_early_end(number + 1)?;
+            }
             if verdict != Verdict::Passed {
                 break;
             }
@@ -158,6 +162,18 @@ impl Test {
         let report = self.write_report(command_line(seed, ""), test_run, output)?;
         let summary = show::summary(&self.workload().0, Some(seed), test_run, &report);
         Ok(writeln!(io::stdout(), "{}", context.palette.apply(summary))?)
+    }
+
+    /// Says so if an inconclusive run has ended the test before all of its seeds were tried.
+    fn report_early_end(&self, runs: u64) -> io::Result<()> {
+        let count = self.test_count;
+        if count <= runs {
+            return Ok(());
+        }
+        writeln!(
+            io::stdout(),
+            "This run ended the test after {runs} of {count} seeds (--test-count)."
+        )
     }
 
     /// Writes the history, the results and the report, and returns the path of the report.

@@ -97,7 +97,7 @@ fn correct_node_passes_and_leaves_a_report_its_log_and_its_files() {
     assert!(read("maelstrom-logs/run.html").contains(r#""log","n0","started""#));
     assert!(read("maelstrom-logs/n0.log").ends_with(" started\n"));
     assert!(read("maelstrom-logs/messages.jsonl").contains("echo_ok"));
-    assert_eq!(read("maelstrom-logs/files/state"), "run\n");
+    assert_eq!(read("maelstrom-logs/files/n0/state"), "run\n");
 }
 
 #[test]
@@ -345,21 +345,50 @@ fn program_without_step_lines_cannot_be_simulated() {
 
 #[test]
 fn step_that_does_not_finish_is_explained() {
-    for (script, sentence) in [
-        ("sleep 600", "n0 did not finish a step within 5 s"),
-        (r#"yes "$(message "$me")""#, "n0 kept sending messages"),
-        ("echo boom >&2; exit 9", "    boom\n"),
+    for (script, sentence, code) in [
+        ("sleep 600", "n0 did not finish a step within 5 s", INCONCLUSIVE),
+        (r#"yes "$(message "$me")""#, "n0 kept sending messages", INCONCLUSIVE),
+        (r#"step '"escape":"flew"'"#, "n0 escaped the simulation: it flew.", INCONCLUSIVE),
+        ("echo boom >&2; exit 9", "    boom\n", FAILED),
     ] {
-        let script = format!("receive; reply; step; receive; {script}");
-        assert_explains(&script, "--simulate", &[sentence]);
+        let sandbox = sandbox(&format!("receive; reply; step; receive; {script}"));
+        let text = run(&sandbox, "--simulate --test-count 3", code);
+        assert!(text.contains(sentence), "{text}");
+        assert_eq!(text.contains("after 1 of 3 seeds"), code == INCONCLUSIVE, "{text}");
     }
 }
 
 #[test]
-fn simulated_node_that_never_waits_is_stopped() {
-    let script = r#"receive; reply; while step '"wake_us":0'; do read -r line || exit; done"#;
-    let text = run(&sandbox(script), "--simulate --time-limit 3600 --rate 0", INCONCLUSIVE);
-    assert!(text.contains("steps in a row without waiting"), "{text}");
+fn inconclusive_seed_does_not_end_a_search() {
+    // A single node cannot be partitioned.
+    let script = r#"receive; reply; step; while receive; do field echo; reply ",\"echo\":$value"
+      step; done"#;
+    let options = "--simulate --nemesis partition --seed 1 --test-count 3";
+    let text = run(&sandbox(script), options, INCONCLUSIVE);
+    assert!(text.contains("seed 3\n") && text.ends_with("to check that it repeats\n"), "{text}");
+}
+
+#[test]
+fn shrinking_that_runs_out_of_time_names_its_option() {
+    let script = r#"receive; reply; step; sleep 0.6; while receive; do reply ',"echo":0'; step
+      done"#;
+    assert_explains(script, "--simulate --shrink-limit 1 --rate 20", &["raise --shrink-limit"]);
+}
+
+#[test]
+fn late_node_with_its_own_step_lines_is_reminded_of_the_real_clock() {
+    let script = "receive; reply; step; receive; while step; do receive || exit; done";
+    assert_explains(script, "--simulate --shrink-limit 0", &["uses the real clock or threads"]);
+}
+
+#[test]
+fn go_program_for_the_wrong_mode_gets_the_command_that_builds_it() {
+    let sandbox = Sandbox::new();
+    sandbox.write("native", "\x7fELF\x04\0\0\0Go\0\0");
+    let text = run(&sandbox, "--simulate --bin ./native", 1);
+    assert!(text.contains("GOOS=wasip1 GOARCH=wasm go build"), "{text}");
+    sandbox.write("node.wasm", "\0asm");
+    assert!(run(&sandbox, "--bin ./node.wasm", 1).contains("runs only with --simulate"));
 }
 
 #[test]

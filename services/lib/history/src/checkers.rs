@@ -15,3 +15,5 @@ pub mod store;
 pub mod transactions;
 pub mod unique_ids;
 pub mod visibility;
+
+pub use self::search::GAVE_UP;

@@ -144,7 +144,7 @@ fn check(
     let check_transactions = |datatype| {
         let mut results = transactions::check(history, datatype, consistency);
         if is_maelstrom {
-            results.extend(Writes::new(history).check(consistency, nodes.len()));
+            results.extend(Writes::new(history).check(consistency));
         }
         results
     };

@@ -2,10 +2,16 @@
 //! again, and sends final requests to every node.
 
 use super::{Host, Phase, Status};
+use crate::clients::Kind;
 use crate::progress::{self, Outage};
 
-/// The minimum number of requests per second during recovery, so that it finishes quickly.
-const RECOVERY_RATE: f64 = 20.0;
+/// The minimum number of requests per second during recovery, in all and for each node, so that it
+/// finishes quickly even if only one node serves clients.
+const RECOVERY_RATE: usize = 20;
+const RECOVERY_RATE_PER_NODE: usize = 4;
+/// A kind of request that has never succeeded is tried this often for each node. The chance that
+/// all of these attempts miss a leader is about two in a billion.
+const ATTEMPTS_PER_NODE: usize = 20;
 /// The nodes get this many times `--convergence-timeout` to serve requests again, which leaves time
 /// for several elections.
 const RECOVERY_FACTOR: u64 = 3;
@@ -19,13 +25,31 @@ impl Host {
 
     /// The kinds of request that have succeeded before this time, and not since.
     fn failing_requests(&self, since_us: u64) -> impl Iterator<Item = &'static str> {
-        let kinds = self.clients.last_success_us.iter();
-        kinds.filter(move |(_, began_us)| **began_us < since_us).map(|(name, _)| *name)
+        let is_failing = move |kind: &Kind| kind.served_us.is_some_and(|at_us| at_us < since_us);
+        self.clients.kinds.iter().filter(move |(_, kind)| is_failing(kind)).map(|(name, _)| *name)
+    }
+
+    /// Whether some kind of request may have failed so far only through bad luck.
+    fn needs_more_attempts(&self) -> bool {
+        let enough = ATTEMPTS_PER_NODE * self.statuses.len();
+        self.clients.kinds.values().any(|kind| kind.served_us.is_none() && kind.attempts < enough)
+    }
+
+    /// Whether a simulation goes on past its time limit. The nemesis waits for requests to succeed,
+    /// so a few unlucky requests can use up the time that was meant for a fault.
+    pub(super) fn needs_more_time(&self) -> bool {
+        let is_stuck =
+            self.active.is_empty() && self.healed_us + self.recovery_timeout_us() <= self.now_us;
+        self.options.simulate
+            && self.options.replay.stop_after.is_none()
+            && !is_stuck
+            && self.nemesis.missing(&self.faults).next().is_some()
     }
 
     /// Returns whether the nodes have recovered from all faults, and records since when.
     pub(super) fn note_recovery(&mut self) -> bool {
-        let has_begun = self.options.rate == 0.0 || !self.clients.last_success_us.is_empty();
+        let has_begun = self.options.rate == 0.0
+            || self.clients.kinds.values().any(|kind| kind.served_us.is_some());
         let has_recovered = has_begun
             && self.active.is_empty()
             && self.failing_requests(self.healed_us).next().is_none()
@@ -42,6 +66,7 @@ impl Host {
     pub(super) fn end_faults(&mut self) {
         self.choices.stopped_us = Some(self.now_us);
         self.heal();
+        self.end_noise();
         // Nodes may also stop working without a fault, so earlier successes do not count.
         let since_us = if self.note_recovery() { self.now_us } else { self.healed_us };
         if !self.faults.is_empty() {
@@ -50,18 +75,25 @@ impl Host {
         self.recover(since_us, self.now_us);
     }
 
+    /// When the nodes must have recovered.
+    pub(super) fn recovery_deadline_us(&self) -> u64 {
+        self.choices.stopped_us.expect("the faults have ended") + self.recovery_timeout_us()
+    }
+
     pub(super) fn recover(&mut self, since_us: u64, request_us: u64) {
         self.note_recovery();
         let names: Vec<_> = self.failing_requests(since_us).collect();
-        if names.is_empty() {
+        let is_late = self.recovery_deadline_us() <= self.now_us;
+        if names.is_empty() && (is_late || self.is_interrupted || !self.needs_more_attempts()) {
             self.stop_requests();
-        } else if since_us + self.recovery_timeout_us() <= self.now_us {
+        } else if is_late {
             let has_tried_all_nodes = self.statuses.len() <= self.options.client_count();
             let period_us = since_us..self.now_us;
             self.outage = Some(Outage { period_us, names, has_tried_all_nodes });
             self.stop_requests();
         } else {
-            let rate = self.options.rate.max(RECOVERY_RATE);
+            let min_rate = RECOVERY_RATE.max(RECOVERY_RATE_PER_NODE * self.statuses.len());
+            let rate = self.options.rate.max(min_rate as f64);
             let request_us = self.send_due_requests(request_us, rate);
             self.phase = Phase::Recovering { since_us, request_us };
         }

@@ -3,7 +3,7 @@
 use fault_test::{Fault, FaultKind, Groups, Outcome};
 
 use super::{Effect, Host, Status};
-use crate::nemesis::Change;
+use crate::nemesis::{Change, NOISE_PLAN};
 use crate::network::NetworkFault;
 
 /// A fault that is not healed yet.
@@ -14,6 +14,26 @@ pub(super) struct ActiveFault {
 }
 
 impl Host {
+    /// Makes the network noisy, if the nemesis has chosen that for this run.
+    pub(super) fn begin_noise(&mut self) {
+        let Some(noise) = self.nemesis.noise else { return };
+        self.network.noise = Some(noise);
+        self.choices.plans.insert(NOISE_PLAN, self.now_us);
+        let kind = FaultKind::Delay;
+        let description = noise.to_string();
+        self.progress(format!("{:<17} {description}", kind.name()));
+        let nodes = Vec::from_iter(self.names.nodes.iter().map(String::as_str));
+        self.noise = Some(Fault { description, ..Fault::new(kind, &nodes, self.now_us..u64::MAX) });
+    }
+
+    pub(super) fn end_noise(&mut self) {
+        self.network.noise = None;
+        if let Some(noise) = &mut self.noise {
+            noise.ended_us = self.now_us;
+            noise.recovered_us = self.now_us;
+        }
+    }
+
     /// Performs the steps of the nemesis that are due.
     pub(super) fn run_nemesis(&mut self) {
         while let Some(changes) = self.nemesis.step(self.now_us) {

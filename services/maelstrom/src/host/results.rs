@@ -1,13 +1,17 @@
 //! The host's output: the status of a running test, and the results of a finished one.
 
+use std::collections::BTreeSet;
+
 use fault_test::{
-    CheckResult, Fault, Figure, History, NodeEvent, NodeStatus, NodeTimeline, TestRun, Violation,
+    CheckResult, Fault, Figure, History, NodeEvent, NodeStatus, NodeTimeline, TestRun, Verdict,
+    Violation,
 };
 use history::checkers::counter;
-use history::checkers::operations::is_final;
+use history::checkers::operations::{is_final, node};
 
 use super::{Host, Phase, Status};
-use crate::mistake::Mistake;
+use crate::options::WorkloadName;
+use crate::services::NAMES;
 use crate::workload::{Findings, LostValue};
 use crate::{nemesis, progress};
 
@@ -32,10 +36,6 @@ impl Host {
     /// Whether the test was interrupted, or has run into a limit on its size or its real time.
     pub(crate) fn is_cut_short(&self) -> bool {
         self.is_aborted
-            || matches!(
-                self.mistake,
-                Some((_, Mistake::EndlessStep { .. } | Mistake::EndlessOutput { .. }))
-            )
     }
 
     /// Checks the history. Also returns the value that a violation is about.
@@ -46,11 +46,11 @@ impl Host {
             operation.ended_us = operation.ended_us.min(ended_us);
         }
         let events = self.faults.iter().flat_map(kill_events).collect();
-        for fault in &mut self.faults {
+        history.faults = self.noise.iter().chain(&self.faults).cloned().collect();
+        for fault in &mut history.faults {
             fault.ended_us = fault.ended_us.min(ended_us);
             fault.recovered_us = fault.recovered_us.min(ended_us);
         }
-        history.faults = self.faults.clone();
         let nodes = &self.names.nodes;
         let violation = self.mistake.as_ref().map(|(node, mistake)| Violation {
             reason: mistake.explain(&nodes[*node], nodes),
@@ -61,11 +61,10 @@ impl Host {
         if violation.is_none() {
             findings = self.check(&history);
             findings.figures.extend(self.figures(&history));
-            let kinds: Vec<_> = history.faults.iter().map(|fault| fault.kind).collect();
             // The nemesis waits for the nodes to recover, so an outage explains why some faults
             // were never injected. So does a test that ended early.
             if self.outage.is_none() && !self.is_interrupted && !self.is_aborted {
-                self.problems.extend(nemesis::missing(&self.options, &kinds));
+                self.problems.extend(self.nemesis.describe_missing(&self.faults));
             }
         }
         let Findings { mut results, figures, lost } = findings;
@@ -73,11 +72,15 @@ impl Host {
         let depends_on_timing =
             self.mistake.as_ref().is_some_and(|(_, mistake)| mistake.is_lateness());
         let protocol = CheckResult::new("test/protocol", title, self.messages as usize, violation);
-        results.push(CheckResult { depends_on_timing, ..protocol });
+        let has_passed = results.iter().chain([&protocol]).all(|result| result.violation.is_none());
+        let seen = self.describe_outside_help(&history).filter(|_| has_passed && !self.is_aborted);
+        results.push(CheckResult { depends_on_timing, seen, ..protocol });
         let nodes = nodes.iter().map(|node| timeline(node, &history)).collect();
         let problems = self.problems;
         let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
-        (TestRun { figures, ended_us, ..test_run }, lost)
+        let has_passed = test_run.verdict() == Verdict::Passed;
+        let not_checked = if has_passed { nemesis::untried(&self.options) } else { Vec::new() };
+        (TestRun { figures, ended_us, not_checked, ..test_run }, lost)
     }
 
     fn check(&self, history: &History) -> Findings {
@@ -119,6 +122,33 @@ impl Host {
              value to itself, so the final reads can be stale too. To get the newest state, first \
              write a value that the key has never had."
         ))
+    }
+
+    /// Says how the nodes have shared their state, unless they did it through their own messages.
+    fn describe_outside_help(&self, history: &History) -> Option<String> {
+        let peer_messages = self.peer_messages;
+        let requests = self.service_requests.iter();
+        let requests = requests.map(|(service, count)| format!("{count} to {}", NAMES[*service]));
+        let requests = Vec::from_iter(requests).join(" and ");
+        if !requests.is_empty() {
+            return Some(format!(
+                "A service did some or all of the work. The nodes sent requests to the tester's \
+                 services ({requests}), which no fault affects, and received {peer_messages} \
+                 messages from each other."
+            ));
+        }
+        let served = history.operations.iter().filter(|request| request.response().is_some());
+        let nodes = BTreeSet::from_iter(served.map(node));
+        let has_shared_state =
+            !matches!(self.options.workload, WorkloadName::Echo | WorkloadName::UniqueIds);
+        (has_shared_state && peer_messages == 0 && 1 < nodes.len()).then(|| {
+            format!(
+                "{} nodes served requests, but none received a message from another. If they \
+                 share their state, they do it outside the tested network, for example through a \
+                 file with an absolute path.",
+                nodes.len()
+            )
+        })
     }
 
     fn figures(&self, history: &History) -> [Figure; 3] {

@@ -104,6 +104,6 @@ fn random_delay(short: Duration, random: &mut StdRng) -> Duration {
     random.random_range(short / 2..=short) / pick(&[1, 2, 4, 16, 64], random)
 }
 
-fn pick<T: Copy>(choices: &[T], random: &mut StdRng) -> T {
+pub(crate) fn pick<T: Copy>(choices: &[T], random: &mut StdRng) -> T {
     *choices.choose(random).expect("there is a choice")
 }

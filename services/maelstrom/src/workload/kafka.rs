@@ -59,6 +59,7 @@ struct Consumer {
 }
 
 /// Reads every log from its start to its last acknowledged message, and then the commits.
+#[derive(Default)]
 struct FinalReader {
     /// Where the next poll begins, for the keys that are not finished.
     positions: Offsets,
@@ -66,6 +67,8 @@ struct FinalReader {
     cursor: String,
     /// How many of the committed keys it has listed.
     listed: usize,
+    /// Whether its node has served a request. If only a leader does, the others aren't checked.
+    is_served: bool,
 }
 
 pub(super) fn new(options: &Options) -> Box<dyn Workload> {
@@ -109,6 +112,7 @@ impl Workload for Kafka {
         request: &Request,
         body: Value,
     ) -> Result<Value, Malformed> {
+        self.final_readers.entry(client).and_modify(|reader| reader.is_served = true);
         match request.name {
             "send" => self.record_send(request, &body),
             "poll" => self.record_poll(client, request, &body),
@@ -118,11 +122,11 @@ impl Workload for Kafka {
     }
 
     fn final_request(&mut self, client: usize) -> Option<Request> {
-        let FinalReader { positions, cursor, listed } =
+        let FinalReader { positions, cursor, listed, .. } =
             self.final_readers.entry(client).or_insert_with(|| {
                 let starts = self.acknowledged.iter();
                 let starts = starts.map(|(key, &(lowest, _))| (key.clone(), lowest.min(0)));
-                FinalReader { positions: starts.collect(), cursor: String::new(), listed: 0 }
+                FinalReader { positions: starts.collect(), ..FinalReader::default() }
             });
         if positions.is_empty() && *listed < self.committed.len() {
             let keys = self.committed.iter().skip(*listed).take(BATCH_LIMIT).collect::<Vec<_>>();
@@ -142,7 +146,8 @@ impl Workload for Kafka {
     fn final_progress(&self) -> u64 {
         let progress =
             |reader: &FinalReader| self.acknowledged.len() - reader.positions.len() + reader.listed;
-        self.final_readers.values().map(progress).min().unwrap_or(0) as u64
+        let served = self.final_readers.values().filter(|reader| reader.is_served);
+        served.map(progress).min().unwrap_or(0) as u64
     }
 
     /// A node may return only one message for each poll.
@@ -171,7 +176,8 @@ impl Kafka {
         };
         let unfinished = self.final_readers.iter().find_map(|(client, reader)| {
             let polls = history.of("poll").filter(|(_, poll)| poll.client == *client as u64);
-            Some((reader.positions.first_key_value()?, polls.last()?))
+            let last = polls.last().filter(|(_, poll)| reader.is_served || found_no_key(poll))?;
+            Some((reader.positions.first_key_value()?, last))
         });
         let Some(((key, offset), (index, poll))) = unfinished else {
             if self.has_converged(history) {

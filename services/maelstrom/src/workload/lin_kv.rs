@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use fault_test::History;
 use history::checkers::operations::{is_final, unread_keys};
-use history::checkers::register;
+use history::checkers::{GAVE_UP, register};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
@@ -37,6 +37,7 @@ struct LinKv {
 #[derive(Default)]
 struct Key {
     name: u64,
+    /// The requests that weren't rejected.
     requests: u64,
     /// The newest value in a request. Values begin at 1.
     last_sent: u64,
@@ -109,6 +110,13 @@ impl Workload for LinKv {
         Ok(if request.name == "read" { value.clone() } else { "ok".into() })
     }
 
+    /// Otherwise a store that serves only on its leader would rarely find a value to compare.
+    fn on_rejection(&mut self, request: &Request) {
+        if let Some(key) = self.keys.iter_mut().find(|key| request.fields["key"] == key.name) {
+            key.requests -= 1;
+        }
+    }
+
     fn final_request(&mut self, client: usize) -> Option<Request> {
         let unread = self.unread.entry(client).or_default();
         let key = *self.written.range(*unread..).next()?;
@@ -136,6 +144,9 @@ impl Workload for LinKv {
 
     fn check(&self, history: &History) -> Findings {
         let mut result = register::check(history, "lin-kv/linearizable", &Value::Null);
+        if let Some(reason) = result.inconclusive_reason.as_mut().filter(|why| *why == GAVE_UP) {
+            *reason += " (lower --concurrency, or raise --key-count)";
+        }
         let unread = self.count_unread(history);
         let has_begun_final_reads = !self.unread.is_empty();
         if has_begun_final_reads && unread > 0 && result.inconclusive_reason.is_none() {

@@ -31,7 +31,6 @@ struct Transactions {
     keys: Keys,
     length_limit: u16,
     steps: u64,
-    node_count: usize,
     /// How many keys each node's final-read client has read.
     final_reads: BTreeMap<usize, u64>,
 }
@@ -45,7 +44,6 @@ pub(super) fn new(options: &Options) -> Box<dyn Workload> {
         keys: Keys::new(options, DEFAULT_KEY_COUNT),
         length_limit: options.max_txn_length,
         steps: 0,
-        node_count: options.node_names().len(),
         final_reads: BTreeMap::new(),
     })
 }
@@ -55,7 +53,7 @@ impl Transactions {
     fn is_between_passes(&self) -> bool {
         let count = self.keys.count();
         let mut reads = self.final_reads.values();
-        count <= self.final_progress() && reads.any(|done| done.is_multiple_of(count))
+        count <= self.final_progress() && reads.any(|done| 0 < *done && done.is_multiple_of(count))
     }
 
     fn step(&mut self, random: &mut StdRng) -> Value {
@@ -129,9 +127,11 @@ impl Workload for Transactions {
         Some(Request { name: "txn", fields: json!({ "txn": steps }) })
     }
 
-    /// Counts two passes, because the first one may overtake the replication.
+    /// Counts two passes, because the first one may overtake the replication. A node that serves no
+    /// final reads, such as a follower, doesn't hold up the others.
     fn final_progress(&self) -> u64 {
-        let slowest = self.final_reads.values().copied().min().unwrap_or(0);
+        let slowest =
+            self.final_reads.values().copied().filter(|done| 0 < *done).min().unwrap_or(0);
         slowest.min(2 * self.keys.count())
     }
 
@@ -140,12 +140,12 @@ impl Workload for Transactions {
     }
 
     fn has_converged(&self, history: &History) -> bool {
-        self.is_between_passes() && Writes::new(history).have_converged(self.node_count)
+        self.is_between_passes() && Writes::new(history).have_converged()
     }
 
     fn check(&self, history: &History) -> Findings {
         let mut results = check::check(history, self.datatype, self.model);
-        results.extend(Writes::new(history).check(self.model, self.node_count));
+        results.extend(Writes::new(history).check(self.model));
         Findings { results, ..Findings::default() }
     }
 }

@@ -147,6 +147,77 @@ fn duplication_delivers_30_percent_twice() {
 }
 
 #[test]
+fn network_fault_reorders_repeats_and_drops_messages_differently_for_each_seed() {
+    let mut descriptions = BTreeSet::new();
+    for seed in 0..4 {
+        let flags = format!("--simulate {FLAGS} --nemesis network");
+        let run = simulate(&flags, || Node::new(Heartbeats), seed);
+        let noise = run.result.faults().next().expect("the noise is the first fault");
+        descriptions.insert(noise.description.clone());
+        let mut received = BTreeMap::<_, Vec<_>>::new();
+        let mut causes = BTreeSet::new();
+        for (at_us, effect) in &run.effects {
+            if let Effect::Delivered(envelope) = effect
+                && let (Address::Node(from), Address::Node(to)) = (envelope.from, envelope.to)
+            {
+                assert!(envelope.sent_us <= noise.ended_us || envelope.sent_us == *at_us);
+                received.entry((from, to)).or_default().push(envelope.id);
+            } else if let Effect::Dropped(_, cause) = effect {
+                causes.insert(*cause);
+            }
+        }
+        assert!(received.values().any(|ids| !ids.is_sorted()));
+        assert!(received.values().any(|ids| BTreeSet::from_iter(ids).len() < ids.len()));
+        assert_eq!(causes, ["the noisy network", "the partition"].into());
+    }
+    assert!(1 < descriptions.len());
+}
+
+/// Passes each request and each rumor on to all peers, however often it has seen it.
+struct Flood;
+
+impl Program for Flood {
+    fn receive(&mut self, message: Message, out: &mut Outbox) {
+        Heartbeats.receive(message, out);
+        out.peers().iter().for_each(|peer| out.send(peer, &json!({ "type": "rumor" })));
+    }
+}
+
+#[test]
+fn message_storm_is_stopped_but_steady_traffic_is_not() {
+    // With two nodes, the rumors circulate without multiplying.
+    for options in ["--node-count 3 --latency 100", "--node-count 2"] {
+        let flags = format!("--simulate -w echo --rate 50 {options}");
+        let run = simulate(&flags, || Node::new(Flood), SEED).result;
+        assert!(crate::describe(&run).contains("raise --message-limit"), "{options}");
+    }
+    let flags = "--simulate -w echo --node-count 2 --time-limit 1 --rate 50";
+    let run = simulate(&format!("{flags} --message-limit 1000000"), || Node::new(Flood), SEED);
+    assert_eq!(run.result.verdict(), Verdict::Passed, "{}", crate::describe(&run.result));
+}
+
+/// Repeats its first response instead of answering its second request.
+#[derive(Default)]
+struct Repeater {
+    requests: Vec<Message>,
+}
+
+impl Program for Repeater {
+    fn receive(&mut self, message: Message, out: &mut Outbox) {
+        self.requests.push(message);
+        let index = if self.requests.len() == 2 { 0 } else { self.requests.len() - 1 };
+        Heartbeats.receive(self.requests[index].clone(), out);
+    }
+}
+
+#[test]
+fn repeated_first_response_is_no_mistake_on_a_faulty_network() {
+    let flags = "--simulate -w echo --node-count 2 --time-limit 20 --nemesis duplication";
+    let run = simulate(flags, || Node::new(Repeater::default()), SEED).result;
+    assert_eq!(run.verdict(), Verdict::Passed, "{}", crate::describe(&run));
+}
+
+#[test]
 fn paused_node_is_silent_and_responds_afterwards() {
     let (run, hit, messages) = observe("pause", FaultKind::Pause);
     let senders: BTreeSet<_> = messages.iter().map(|message| message.link.0).collect();

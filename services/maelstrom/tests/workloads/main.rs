@@ -11,6 +11,8 @@ mod replication;
 mod simulation;
 mod stores;
 
+use std::cell::RefCell;
+
 use fault_test::{TestRun, Verdict};
 use serde_json::{Value, json};
 use simulator::testing::{runs_all_seeds, seeds};
@@ -20,7 +22,7 @@ use self::machines::{
 };
 use self::node::Node;
 use self::raft::Mistake;
-use self::replication::{Gossip, gossip, local, primary};
+use self::replication::{Gossip, gossip, leader_only, local, primary, silent_followers};
 use self::simulation::simulate;
 use self::stores::{
     caching_leader, proxy, stored, stored_with_fresh_reads, stored_with_identity_cas,
@@ -55,7 +57,8 @@ fn assert_passes_in(runs: u64, flags: &str, node: fn() -> Node) {
     for seed in seeds(runs) {
         let run = simulate(flags, node, seed).result;
         assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
-        assert_eq!(seen(&run), "", "seed {seed}");
+        let seen = seen(&run);
+        assert!(seen.is_empty() || seen.starts_with("A service did"), "seed {seed}: {seen}");
     }
 }
 
@@ -440,8 +443,28 @@ fn lists_that_lose_updates_fail() {
 }
 
 #[test]
-fn lin_kv_on_the_linearizable_service_passes() {
+fn lin_kv_on_the_linearizable_service_passes_with_a_remark() {
     assert_passes(LIN_KV, || proxy("lin-kv"));
+    assert_passes_but_reports("to lin-kv), which no fault affects", LIN_KV, || proxy("lin-kv"));
+}
+
+#[test]
+fn lin_kv_that_is_shared_outside_the_network_passes_with_a_remark() {
+    fn shared(_: &mut Value, request: &Value) -> Value {
+        thread_local!(static STATE: RefCell<Value> = RefCell::default());
+        STATE.with_borrow_mut(|state| lin_kv(state, request))
+    }
+    assert_passes_but_reports("outside the tested network", LIN_KV, || local(shared));
+}
+
+#[test]
+fn lin_kv_that_never_compares_fails_although_its_errors_count_as_served() {
+    fn mismatch(state: &mut Value, request: &Value) -> Value {
+        let error = json!({ "type": "error", "code": 22 });
+        if request["type"] == "cas" { error } else { lin_kv(state, request) }
+    }
+    assert_fails("lin-kv/linearizable", LIN_KV, || primary(mismatch));
+    assert_passes("-w lin-kv --time-limit 10 --availability total", || primary(lin_kv));
 }
 
 #[test]
@@ -456,9 +479,10 @@ fn reads_from_a_stale_leader_fail_only_with_faults() {
     assert_fails("lin-kv/linearizable", &format!("{LIN_KV} --time-limit 16"), caching_leader);
 }
 
-/// The chapter's command, with fewer requests and shorter faults.
+/// The chapter's command as in real time, with fewer requests, and fewer and shorter faults.
 fn simulate_raft(mistake: Option<Mistake>, forwards: bool, seed: u64) -> TestRun {
-    let flags = format!("{} --time-limit 35 --nemesis-interval 6 --rate 15", raft::FLAGS);
+    let flags = raft::FLAGS.replace("--nemesis all", "--nemesis partition,kill");
+    let flags = format!("{flags} --time-limit 35 --nemesis-interval 6 --rate 15");
     simulate(&flags, || raft::raft(mistake, forwards), seed).result
 }
 
@@ -470,27 +494,87 @@ fn raft_passes_whether_its_followers_forward_or_reject_requests() {
     }
 }
 
+/// These need the varied faults of a simulation.
+const RARE_MISTAKES: [Mistake; 2] = [Mistake::NoConsistencyCheck, Mistake::TruncatesAlways];
+
 /// `scripts/bench maelstrom` measures how often each one is caught.
 #[test]
 fn typical_mistakes_in_raft_fail_within_a_few_runs() {
     for (mistake, what) in raft::MISTAKES {
         let is_caught =
             |seed| simulate_raft(Some(mistake), true, seed).verdict() == Verdict::Failed;
-        let is_rarely_caught = matches!(mistake, Mistake::NoConsistencyCheck);
+        let is_rarely_caught = RARE_MISTAKES.contains(&mistake);
         assert!(is_rarely_caught || (0..5).any(is_caught), "a node that {what} passes");
     }
 }
 
 #[test]
-fn varied_faults_of_simulations_catch_the_rare_mistake_and_pass_a_correct_raft() {
+fn all_faults_catch_each_mistake_in_raft_within_30_seeds_and_pass_a_correct_raft() {
     let flags = format!("--simulate {}", raft::FLAGS);
-    let verdict =
-        |mistake, seed| simulate(&flags, || raft::raft(mistake, true), seed).result.verdict();
-    assert!(
-        (0..10).any(|seed| verdict(Some(Mistake::NoConsistencyCheck), seed) == Verdict::Failed)
-    );
-    let flags = format!("{flags} --rate 10 --nemesis one-way-partition,delay,loss,pause");
-    assert_passes_in(5, &flags, || raft::raft(None, true));
+    for (mistake, what) in raft::MISTAKES {
+        let run = |seed| simulate(&flags, || raft::raft(Some(mistake), true), seed).result;
+        if runs_all_seeds() || RARE_MISTAKES.contains(&mistake) {
+            let is_caught = (0..30).any(|seed| run(seed).verdict() == Verdict::Failed);
+            assert!(is_caught, "a node that {what} passes");
+        }
+    }
+    assert_passes_in(10, &flags, || raft::raft(None, true));
+}
+
+/// The default rate is low, so these runs are the most exposed to bad luck.
+#[test]
+fn correct_nodes_of_different_styles_pass_with_the_default_options() {
+    let read_committed = "txn-rw-register --consistency-models read-committed";
+    let styles: [(_, fn() -> Node); 13] = [
+        ("echo", || leader_only(echo)),
+        ("unique-ids", || primary(unique_ids)),
+        ("broadcast", || stored(set, "lin-kv", "cas")),
+        ("g-set", || primary(set)),
+        ("g-counter", || gossip(counter)),
+        ("pn-counter", || stored_with_fresh_reads(counter)),
+        ("kafka", || leader_only(kafka)),
+        (read_committed, || primary(registers)),
+        ("txn-list-append", || leader_only(lists)),
+        ("lin-kv", || leader_only(lin_kv)),
+        ("lin-kv", || silent_followers(lin_kv)),
+        ("lin-kv", || primary(lin_kv)),
+        ("lin-kv", || raft::raft(None, false)),
+    ];
+    for (workload, node) in styles {
+        for seed in seeds(40) {
+            let flags = format!("--simulate -w {workload} --nemesis partition");
+            let run = simulate(&flags, node, seed).result;
+            assert_eq!(run.verdict(), Verdict::Passed, "{flags} {seed}: {}", describe(&run));
+        }
+    }
+}
+
+#[test]
+fn short_simulation_of_a_leader_goes_on_until_all_requests_and_faults_have_happened() {
+    for seed in 0..20 {
+        let flags = "--simulate -w lin-kv --time-limit 5 --nemesis network,pause";
+        let run = simulate(flags, || leader_only(lin_kv), seed).result;
+        assert_eq!(run.verdict(), Verdict::Passed, "seed {seed}: {}", describe(&run));
+    }
+}
+
+#[test]
+fn rejected_requests_leave_a_key_in_use() {
+    let history = simulate("--simulate -w lin-kv", || leader_only(lin_kv), 0).result.history;
+    let on_first_key = history.operations.iter().filter(|call| call.input["key"] == 0);
+    assert!(16 <= on_first_key.filter(|call| call.input["node"] == "n0").count());
+}
+
+#[test]
+fn pass_names_the_faults_that_were_not_tried() {
+    let not_checked = |flags: &str| {
+        let flags = format!("-w echo --time-limit 5 {flags}");
+        simulate(&flags, || local(echo), 0).result.not_checked.join("\n")
+    };
+    let expected = "reordering, duplication, random loss, pauses. Try them with --nemesis all";
+    assert_eq!(not_checked("--simulate --nemesis partition,kill"), expected);
+    assert_eq!(not_checked("--simulate --nemesis all"), "");
+    assert!(not_checked("").contains("One run proves little"));
 }
 
 #[test]

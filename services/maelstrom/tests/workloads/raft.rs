@@ -14,7 +14,7 @@ use crate::node::{Message, Node, Outbox, Program};
 
 /// The command of the chapter.
 pub(crate) const FLAGS: &str = "-w lin-kv --node-count 3 --concurrency 2n --rate 30 \
-    --time-limit 60 --nemesis partition,kill";
+    --time-limit 60 --nemesis all";
 const ELECTION_TICKS: Range<u64> = 5..11;
 const ENTRIES_LIMIT: usize = 40;
 
@@ -27,13 +27,14 @@ pub(crate) enum Mistake {
     NoLogCheck,
     NoConsistencyCheck,
     KeepsConflicts,
+    TruncatesAlways,
     NoMajority,
     CommitsOldTerm,
     LeaderReads,
     FollowerReads,
 }
 
-pub(crate) const MISTAKES: [(Mistake, &str); 11] = [
+pub(crate) const MISTAKES: [(Mistake, &str); 12] = [
     (Mistake::NoDisk, "stores nothing on disk"),
     (Mistake::ForgetsVote, "does not store its vote"),
     (Mistake::NeverClearsVote, "keeps its vote in a new term"),
@@ -41,6 +42,7 @@ pub(crate) const MISTAKES: [(Mistake, &str); 11] = [
     (Mistake::NoLogCheck, "votes without comparing the logs"),
     (Mistake::NoConsistencyCheck, "appends without comparing the previous term"),
     (Mistake::KeepsConflicts, "keeps conflicting entries"),
+    (Mistake::TruncatesAlways, "truncates its log on a late AppendEntries"),
     (Mistake::NoMajority, "responds before a majority has the entry"),
     (Mistake::CommitsOldTerm, "counts replicas of an old term (Figure 8)"),
     (Mistake::LeaderReads, "reads on the leader without the log"),
@@ -73,6 +75,8 @@ struct Raft {
     /// The number of entries that are committed and applied.
     applied: usize,
     state: Value,
+    /// The `msg_id` of each client's last applied request. A forwarded request can arrive twice.
+    sessions: BTreeMap<String, Option<u64>>,
     ticks_left: u64,
     random: StdRng,
 }
@@ -86,6 +90,7 @@ pub(crate) fn raft(mistake: Option<Mistake>, forwards: bool) -> Node {
         role: Role::Follower(None),
         applied: 0,
         state: Value::Null,
+        sessions: BTreeMap::new(),
         ticks_left: 0,
         random: StdRng::seed_from_u64(0),
     })
@@ -161,6 +166,9 @@ impl Raft {
             && start <= self.disk.log.len()
             && (body["previous"] == self.term_at(start) || self.has(Mistake::NoConsistencyCheck));
         if is_accepted {
+            if self.has(Mistake::TruncatesAlways) {
+                self.disk.log.truncate(start);
+            }
             for (index, entry) in (start..).zip(entries) {
                 let existing = self.disk.log.get(index);
                 let keeps = |old: &Entry| old.0 == entry.0 || self.has(Mistake::KeepsConflicts);
@@ -192,6 +200,11 @@ impl Raft {
 
     fn commit(&mut self, length: usize, out: &mut Outbox) {
         for (_, client, body) in self.disk.log.iter().take(length).skip(self.applied) {
+            let last_id = self.sessions.entry(client.clone()).or_default();
+            if body["msg_id"].as_u64() <= *last_id {
+                continue;
+            }
+            *last_id = body["msg_id"].as_u64();
             let response = lin_kv(&mut self.state, body);
             if matches!(self.role, Role::Leader(_)) {
                 out.respond(&Message { src: client.clone(), body: body.clone() }, response);
@@ -200,7 +213,7 @@ impl Raft {
         self.applied = self.applied.max(length);
     }
 
-    fn on_request(&mut self, request: Message, out: &mut Outbox) {
+    fn on_request(&mut self, mut request: Message, out: &mut Outbox) {
         let is_leader = matches!(self.role, Role::Leader(_));
         let reads_locally =
             self.has(Mistake::FollowerReads) || (is_leader && self.has(Mistake::LeaderReads));
@@ -215,7 +228,12 @@ impl Raft {
                     self.commit(self.disk.log.len(), out);
                 }
             }
-            Role::Follower(Some(leader)) if self.forwards => out.forward(leader, &request),
+            // Error 11 promises that the request has no effect, but another copy of it may have.
+            _ if request.body["forwarded"] == true => (),
+            Role::Follower(Some(leader)) if self.forwards => {
+                request.body["forwarded"] = true.into();
+                out.forward(leader, &request);
+            }
             Role::Follower(_) | Role::Candidate(_) => {
                 out.respond(&request, json!({ "type": "error", "code": 11 }));
             }

@@ -9,12 +9,22 @@ use crate::node::{Message, Node, Outbox, Program};
 
 /// Each node has its own state. It adds its name to each request as `node`.
 pub(crate) fn local(machine: Machine) -> Node {
-    Node::new(InMemory { machine, state: Value::Null, forwards: false })
+    Node::new(InMemory { machine, state: Value::Null, others: Others::Serve })
 }
 
 /// The first node has the state, and the others forward requests to it.
 pub(crate) fn primary(machine: Machine) -> Node {
-    Node::new(InMemory { machine, state: Value::Null, forwards: true })
+    Node::new(InMemory { machine, state: Value::Null, others: Others::Forward })
+}
+
+/// The first node has the state, and the others reject requests with error 11.
+pub(crate) fn leader_only(machine: Machine) -> Node {
+    Node::new(InMemory { machine, state: Value::Null, others: Others::Reject })
+}
+
+/// The first node has the state, and the others ignore requests.
+pub(crate) fn silent_followers(machine: Machine) -> Node {
+    Node::new(InMemory { machine, state: Value::Null, others: Others::Ignore })
 }
 
 /// Each node has its own state, and keeps it up to date through [`Gossip`].
@@ -25,16 +35,29 @@ pub(crate) fn gossip(machine: Machine) -> Node {
 struct InMemory {
     machine: Machine,
     state: Value,
-    forwards: bool,
+    others: Others,
+}
+
+/// What the nodes other than the first do with a request.
+#[derive(Clone, Copy)]
+enum Others {
+    Serve,
+    Forward,
+    Reject,
+    Ignore,
 }
 
 impl Program for InMemory {
     fn receive(&mut self, mut request: Message, out: &mut Outbox) {
-        if self.forwards && out.id != out.nodes[0] {
-            return out.forward(&out.nodes[0].clone(), &request);
+        match if out.id == out.nodes[0] { Others::Serve } else { self.others } {
+            Others::Serve => {
+                request.body["node"] = out.id.as_str().into();
+                out.respond(&request, (self.machine)(&mut self.state, &request.body));
+            }
+            Others::Forward => out.forward(&out.nodes[0].clone(), &request),
+            Others::Reject => out.respond(&request, json!({ "type": "error", "code": 11 })),
+            Others::Ignore => (),
         }
-        request.body["node"] = out.id.as_str().into();
-        out.respond(&request, (self.machine)(&mut self.state, &request.body));
     }
 }
 

@@ -8,13 +8,17 @@ use std::time::Duration;
 use anyhow::Result;
 use chassis::platform::StopSignals;
 use command::{Color, paint};
-use fault_test::Verdict;
+use fault_test::{CheckResult, Verdict};
 use maelstrom::{Search, Shrinker, Trial};
 
 use super::{LOGS, SHRUNK, Test, command_line};
 use crate::commands::fault_test::output::Output;
 use crate::commands::fault_test::show::{self, print_progress};
 use crate::context::Context;
+
+const OWN_CLOCK: &str = "\nThis program writes its own step lines, so the tester can't see whether \
+    it uses the real clock or threads. If it does, its retries came too late only because of the \
+    simulation.";
 
 impl Test {
     pub(super) async fn simulate(
@@ -38,11 +42,13 @@ impl Test {
             1 => format!("simulating seed {first}"),
             count => format!("simulating {count} seeds, starting with {first}"),
         });
-        let on_pass = |trial: &Trial| {
+        let mut runs = 0;
+        let on_run = |trial: &Trial| {
+            runs += 1;
             // Printing the summary reports a closed output.
             let _ = print(show::headline(&self.workload().0, trial.options.seed, &trial.test_run));
         };
-        let trial = search.try_seeds(&self.options, first, self.test_count, on_pass).await?;
+        let trial = search.try_seeds(&self.options, first, self.test_count, on_run).await?;
         let seed = trial.options.seed.unwrap_or(first);
         let verdict = trial.test_run.verdict();
         if self.test_count == 1 {
@@ -55,9 +61,18 @@ impl Test {
             difference = search.repeat(&trial).await?;
         }
         let shrinker = Shrinker::new(&trial).filter(|_| 0 < self.shrink_limit);
+        let is_cut_short = trial.is_cut_short;
+        let may_have_escaped = trial.is_self_simulated;
         let mut test_run = trial.keep(&directory)?;
         test_run.is_repeatable &= difference.is_none();
         self.report(seed, &test_run, output, context)?;
+        if is_cut_short {
+            self.report_early_end(runs + 1)?;
+        }
+        let is_late = |result: &CheckResult| result.violation.is_some() && result.depends_on_timing;
+        if may_have_escaped && test_run.results.iter().any(is_late) {
+            print(OWN_CLOCK.to_owned())?;
+        }
         if let Some(difference) = difference {
             print(not_repeatable(&difference))?;
         } else if verdict != Verdict::Passed && !search.is_interrupted() {
@@ -80,15 +95,25 @@ impl Test {
     ) -> Result<String> {
         let limit = self.shrink_limit;
         note(&format!("shrinking the run for up to {limit} s; Ctrl-C keeps the smallest so far"));
-        let Some(trial) = shrinker.run(search, Duration::from_secs(limit.into())).await? else {
-            return Ok("\nNone of the smaller runs that were tried has failed.".to_owned());
+        let (trial, is_out_of_time) =
+            shrinker.run(search, Duration::from_secs(limit.into())).await?;
+        let mut early_end = String::new();
+        if is_out_of_time {
+            early_end = format!(
+                "\nShrinking ran out of time after {limit} s; raise --shrink-limit to try more runs."
+            );
+        }
+        let Some(trial) = trial else {
+            return Ok(format!(
+                "{early_end}\nNone of the smaller runs that were tried has failed."
+            ));
         };
         let command = command_line(seed, &trial.options.replay.to_string());
         let events = events(&trial);
         let test_run = trial.keep(&output.report().with_file_name(LOGS))?;
         let report = self.write_report(command.clone(), &test_run, output)?;
         Ok(format!(
-            "\n{}\n{}{}\n\nReport: {}\nReplay: {command}",
+            "{early_end}\n{}\n{}{}\n\nReport: {}\nReplay: {command}",
             show::headline("The shrunk run", Some(seed), &test_run),
             events.trim_end(),
             show::violations(&test_run),

@@ -55,6 +55,13 @@ pub fn check(history: &History, id: &'static str, initial: &Value) -> CheckResul
     result.inconclusive("no read or successful cas ever observed a written value")
 }
 
+/// Whether a store has executed the operation. A cas that finds another value, or no key, has
+/// failed, but its error is as much an answer as the result of a read.
+pub fn was_served(operation: &Operation) -> bool {
+    let has_compared = matches!(error(operation), Some(KEY_DOES_NOT_EXIST | PRECONDITION_FAILED));
+    operation.response().is_some() || (operation.name == "cas" && has_compared)
+}
+
 /// The value that a successful read or cas has found.
 fn observed_value(operation: &Operation) -> Option<&Value> {
     let response = operation.response().filter(|_| operation.name != "write")?;

@@ -11,8 +11,9 @@ use crate::operations::{History, Operation, Outcome};
 const INCONCLUSIVE_KEYS_LIMIT: usize = 3;
 const TITLE: &str =
     "Every operation appears to take effect at one instant between its request and its response";
-const GAVE_UP: &str = "the search for a valid order gave up; use fewer clients or more keys, so \
-                       that fewer operations on a key are concurrent or have an unknown outcome";
+/// The reason why a check of linearizability is inconclusive when its search reaches a limit.
+pub const GAVE_UP: &str = "the search for a valid order gave up; use fewer clients or more keys, \
+    so that fewer operations on a key are concurrent or have an unknown outcome";
 
 /// Translates an operation, unless it has failed.
 pub(super) fn with_times<'a, I, O>(

@@ -6,7 +6,7 @@
 //! allow replicas to diverge and lose writes, so the checker reports divergence and lost writes
 //! without failing the run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -59,18 +59,21 @@ impl<'a> Writes<'a> {
     }
 
     /// Whether the nodes have shared their writes, agree on every key, and have lost nothing.
-    pub fn have_converged(&self, node_count: usize) -> bool {
-        self.are_shared(node_count) && self.divergence().is_none() && self.loss().is_none()
+    pub fn have_converged(&self) -> bool {
+        self.are_shared() && self.divergence().is_none() && self.loss().is_none()
     }
 
-    /// Whether a write was read by another transaction, on another node if there is one.
-    fn are_shared(&self, node_count: usize) -> bool {
+    /// Whether a write was read by another transaction, on another node unless only one node, such
+    /// as a leader, has served clients.
+    fn are_shared(&self) -> bool {
+        let serving = self.history.succeeded("txn").map(|(_, transaction, _)| node(transaction));
+        let is_alone = BTreeSet::from_iter(serving).len() == 1;
         let node = |index: usize| node(&self.history.operations[index]);
-        self.observations().any(|seen| node_count == 1 || node(seen.reader) != node(seen.writer))
+        self.observations().any(|seen| is_alone || node(seen.reader) != node(seen.writer))
     }
 
-    /// Checks the writes of a test with this many nodes.
-    pub fn check(&self, model: ConsistencyModel, node_count: usize) -> Vec<CheckResult> {
+    /// Checks the writes under this model.
+    pub fn check(&self, model: ConsistencyModel) -> Vec<CheckResult> {
         let errors = match model {
             // The stronger models forbid any read of a failed transaction.
             ConsistencyModel::ReadUncommitted => Some((
@@ -86,10 +89,10 @@ impl<'a> Writes<'a> {
         let checked = self.history.of("txn").count();
         let errors = errors
             .map(|(title, violation)| CheckResult::new("txn/errors", title, checked, violation));
-        errors.into_iter().chain([self.check_visibility(node_count)]).collect()
+        errors.into_iter().chain([self.check_visibility()]).collect()
     }
 
-    fn check_visibility(&self, node_count: usize) -> CheckResult {
+    fn check_visibility(&self) -> CheckResult {
         let title = "At least one write becomes visible to another transaction";
         let mut result = CheckResult::new("txn/visibility", title, self.writers.len(), None);
         result.limit = "only strict serializability requires every write to reach every node";
@@ -98,7 +101,7 @@ impl<'a> Writes<'a> {
         let unread = self.final_values.values().filter(|values| values.is_empty()).count();
         if self.observations().next().is_none() {
             result.inconclusive("no transaction read a value that another one had written")
-        } else if !self.are_shared(node_count) {
+        } else if !self.are_shared() {
             result.inconclusive(
                 "no transaction read a value that was written through another node; replicate \
                  the writes, or raise --convergence-timeout",
