@@ -18,7 +18,12 @@ impl Shutdown {
     /// Waits until shutdown is requested.
     pub async fn requested(&mut self) {
         // This cannot fail because the sender is still alive.
-        let _ = self.0.subscribe().wait_for(|&requested| requested).await;
+        let _ = self.subscribe().wait_for(|&requested| requested).await;
+    }
+
+    /// Returns a receiver whose value is whether shutdown was requested.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<bool> {
+        self.0.subscribe()
     }
 
     /// Requests shutdown. Returns false if it was already requested.

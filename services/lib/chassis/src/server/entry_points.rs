@@ -18,19 +18,19 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tonic_health::pb::health_server::HealthServer;
 use tracing::{info, warn};
 
 use crate::base::platform;
 use crate::base::settings::FaultAccess;
 use crate::base::tls::Tls;
-use crate::client::health::READINESS;
 use crate::context::Chassis;
 use crate::context::waiting::Explain;
 use crate::driver::inbox::Inbox;
 use crate::server::clear_text::permitted_address;
 use crate::server::connection::Port;
 use crate::server::fault_service::{FaultInjector, PeerNames};
-use crate::server::health::{self, report_health};
+use crate::server::health::{self, HealthService};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
@@ -232,12 +232,14 @@ impl Chassis {
     ) -> anyhow::Result<()> {
         self.connector.tls().map_or(Ok(()), Tls::check_names)?;
         let purpose = services.purpose();
-        let (health, health_server) = tonic_health::server::health_reporter();
-        let names = [&services.names[..], &["", READINESS]].concat();
-        // tonic-health starts with the status SERVING for the whole process.
-        health::report_not_serving(&health, &names).await;
-        let ready = services.ready.clone();
-        let mut services = with_reflection(services.with(health_server));
+        let page = health::Page {
+            ready: services.ready.clone().into(),
+            waiting: self.waiting.clone(),
+            shutdown: self.shutdown.clone(),
+            is_json: services.has_json_health,
+        };
+        let health = HealthService { names: services.names.clone().into(), page: page.clone() };
+        let mut services = with_reflection(services.with(HealthServer::new(health)));
         let second = services.second_listener.take();
         let pages = services.pages.clone();
         let metrics = metrics_router(&self.telemetry, refresh.clone());
@@ -248,12 +250,7 @@ impl Chassis {
             tls: self.connector.tls().cloned(),
             routes,
             pages,
-            health: health::Page {
-                ready: ready.clone().into(),
-                waiting: self.waiting.clone(),
-                shutdown: self.shutdown.clone(),
-                is_json: services.has_json_health,
-            },
+            health: page,
             rights: services.rights,
             marks_other_users: services.marks_other_users && platform::lists_connections(),
             has_local_faults: self.common.faults == FaultAccess::Local,
@@ -263,19 +260,11 @@ impl Chassis {
         };
         let ports = self.bind_ports(purpose, port, second, metrics).await?;
         let _background = self.start_background_tasks(refresh, services.explain);
-        let mut reports = report_health(&health, &names, &ready).await;
         self.log_ports();
-        let mut shutdown = self.shutdown.clone();
-        let report_shutdown = async {
-            shutdown.requested().await;
-            reports.shutdown().await;
-            health::report_not_serving(&health, &names).await;
-        };
         let grace = self.common.grace;
         let accepting: JoinSet<()> =
             ports.into_iter().map(|(listener, port)| port.accept(listener, grace)).collect();
         tokio::select! {
-            () = async { report_shutdown.await; std::future::pending().await } => Ok(()),
             _ = accepting.join_all() => Ok(()),
             result = driver => match result? {},
             error = watch_address(self.address) => Err(error),

@@ -159,7 +159,13 @@ impl Calls {
         active: &ActiveCalls,
     ) -> Call {
         let known = self.known.get_key_value(request.uri().path().trim_start_matches('/'));
-        let unknown = MethodKind::default();
+        // A client such as a gRPC GUI keeps its reflection stream open between requests.
+        let is_reflection = request.uri().path().starts_with("/grpc.reflection.");
+        let unknown = MethodKind {
+            is_streaming: is_reflection,
+            is_long_lived: is_reflection,
+            ..MethodKind::default()
+        };
         let (method, kind) = known.unwrap_or((&self.other, &unknown));
         if let Some(position) = kind.position {
             self.counts[position].count_start();
