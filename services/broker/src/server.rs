@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chassis::clock::Stopwatch;
 use chassis::server::body_limits::{BUFFER_LIMIT, BufferPool};
-use chassis::{Chassis, NetworkFaults, Shutdown};
+use chassis::{Chassis, NetworkFaults, Shutdown, log_limited};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -79,7 +79,8 @@ impl Broker {
     pub(crate) async fn serve(self, port: Port, stream: TcpStream, from: SocketAddr) {
         match self.serve_connection(port, stream, from).await {
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
-                tracing::warn!(?port, %reason, "closed a connection that violated the protocol");
+                // A ZeroMQ client reconnects ten times per second.
+                log_limited!(WARN, "violations", ?port, %from, %reason, "closed a connection");
             }
             Err(reason) => tracing::debug!(?port, %reason, "connection ended"),
             Ok(()) => (),

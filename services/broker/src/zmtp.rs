@@ -1,4 +1,6 @@
 //! The wire protocol of ZeroMQ: [ZMTP 3.1](https://rfc.zeromq.org/spec/37/) without encryption.
+//! The broker also accepts [ZMTP 2.0](https://rfc.zeromq.org/spec/15/), which has the same frames
+//! but a shorter handshake and no commands.
 //!
 //! The broker has its own implementation because untrusted peers can reach its ports. The `zeromq`
 //! crate accepts frames of any length, so nine bytes can exhaust a process's memory. It also blocks
@@ -43,6 +45,14 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) const HEARTBEAT_LIVENESS: u32 = 5;
 /// The time that an injected loss costs, as with TCP.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The length of the part of the greeting that all versions share. It ends with the major version.
+const PREFIX_BYTES: usize = 11;
+/// The major version with which a ZMTP 2.0 peer announces itself.
+const ZMTP_2: u8 = 1;
+/// The socket types, in the order in which ZMTP 2.0 and libzmq number them.
+const SOCKET_TYPES: [&str; 11] =
+    ["PAIR", "PUB", "SUB", "REQ", "REP", "DEALER", "ROUTER", "PULL", "PUSH", "XPUB", "XSUB"];
 
 const MORE: u8 = 1;
 const LONG: u8 = 2;
@@ -334,24 +344,21 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    /// Sends the first bytes of our handshake, and waits for the handshake of the peer.
+    /// Sends the first bytes of our handshake.
     async fn open(
         stream: TcpStream,
-        limit: usize,
         handshake: &[u8],
         network: NetworkFaults,
-    ) -> io::Result<(Peer, Self, OwnedWriteHalf)> {
+    ) -> io::Result<(Self, OwnedWriteHalf)> {
         stream.set_nodelay(true)?;
         let (stream, mut output) = stream.into_split();
         network.transmit(Flow::Outgoing).await;
         let bytes = BytesMut::new();
         let decoder = Decoder::default();
-        let mut input =
+        let input =
             Self { stream, bytes, decoder, network, is_in_transit: false, delayed_until: None };
         output.write_all(handshake).await?;
-        let peer = input.read_handshake().await?;
-        input.decoder.limit = limit + ENVELOPE_BYTES;
-        Ok((peer, input, output))
+        Ok((input, output))
     }
 
     /// Waits for the next message or command. Calls `on_transfer` with the size of each part of a
@@ -409,35 +416,62 @@ impl Input {
         Ok(())
     }
 
-    /// Waits for the 64-byte header and the READY command of the peer.
-    async fn read_handshake(&mut self) -> io::Result<Peer> {
-        let not_zmtp = || violation("the peer does not use ZeroMQ (ZMTP 3 without encryption)");
-        while self.bytes.len() < greeting().len() {
-            self.read().await?;
+    /// Waits until the first `count` bytes of the peer's greeting have arrived.
+    async fn read_greeting(&mut self, count: usize) -> io::Result<&[u8]> {
+        loop {
             // A server with too many connections sends a line of text instead.
             if let Some(reason) = self.bytes.strip_prefix(b"error: ") {
                 let reason = reason.trim_ascii().escape_ascii().to_string();
                 return Err(violation(format!("{reason:.160}")));
             }
-            if self.bytes[0] != 0xff {
-                return Err(not_zmtp());
+            let has_signature = self.bytes.first().is_none_or(|&byte| byte == 0xff)
+                && self.bytes.get(9).is_none_or(|&byte| byte == 0x7f);
+            if !has_signature {
+                return Err(violation("the peer does not use ZeroMQ, or only knows ZMTP 1.0"));
             }
+            if count <= self.bytes.len() {
+                return Ok(&self.bytes[..count]);
+            }
+            self.read().await?;
         }
-        let peer_greeting = self.bytes.split_to(greeting().len());
-        if peer_greeting[9] != 0x7f || peer_greeting[10] < 3 || peer_greeting[12..17] != *b"NULL\0"
-        {
-            return Err(not_zmtp());
+    }
+
+    /// Waits for the major version in the peer's greeting.
+    async fn read_version(&mut self) -> io::Result<u8> {
+        Ok(self.read_greeting(PREFIX_BYTES).await?[PREFIX_BYTES - 1])
+    }
+
+    /// Waits for the greeting and the READY command of a ZMTP 3 peer.
+    async fn read_handshake(&mut self) -> io::Result<Peer> {
+        if self.read_version().await? < 3 {
+            return Err(violation("the peer's ZMTP version is too old; use ZeroMQ 4 or later"));
         }
+        let peer_greeting = self.read_greeting(greeting().len()).await?;
+        if peer_greeting[12..17] != *b"NULL\0" {
+            return Err(violation("the peer wants a ZMTP security mechanism; turn it off"));
+        }
+        let has_heartbeats = peer_greeting[10..12] >= [3, 1][..];
+        self.bytes.advance(greeting().len());
         let Received::Ready(socket, instance) = self.receive(|_| ()).await? else {
             return Err(violation("the peer does not accept this socket type"));
         };
-        Ok(Peer { socket, instance, has_heartbeats: peer_greeting[10..12] >= [3, 1][..] })
+        Ok(Peer { socket, instance, has_heartbeats })
+    }
+
+    /// Waits for the socket type in the greeting of a ZMTP 2.0 peer.
+    async fn read_zmtp_2_handshake(&mut self) -> io::Result<Peer> {
+        let number = self.read_greeting(PREFIX_BYTES + 1).await?[PREFIX_BYTES];
+        let socket = SOCKET_TYPES.get(usize::from(number)).copied().unwrap_or("unknown");
+        self.bytes.advance(PREFIX_BYTES + 1);
+        Ok(Peer { socket: socket.into(), instance: None, has_heartbeats: false })
     }
 }
 
 /// Performs the server's side of the handshake. `socket` maps the client's socket type to the
 /// server's, or returns `None` to reject the client. Messages longer than about `limit` bytes are
 /// truncated, and so are those for which `reservation` cannot grow.
+///
+/// Every failure is a [`violation`], except that of a port probe, which sends nothing and closes.
 pub(crate) async fn accept(
     stream: TcpStream,
     limit: usize,
@@ -446,21 +480,50 @@ pub(crate) async fn accept(
     instance: &str,
     network: NetworkFaults,
 ) -> io::Result<(Peer, Input, OwnedWriteHalf)> {
+    // The rest of our greeting depends on the peer's version.
+    let greeting = greeting();
+    let (prefix, rest) = greeting.split_at(PREFIX_BYTES);
+    let mut is_probe = true;
     let accepting = async {
-        let (peer, mut input, mut output) =
-            Input::open(stream, limit, &greeting(), network).await?;
-        input.decoder.reservation = Some(reservation);
-        let socket = socket(&peer.socket);
-        let instance = peer.instance.is_some().then_some(instance);
-        let reply = match socket {
-            Some(socket) => encode_ready(socket, instance),
-            None => encode_command("ERROR", b"\x11wrong socket type"),
+        let (mut input, mut output) = Input::open(stream, prefix, network).await?;
+        input.read().await?;
+        is_probe = false;
+        let is_zmtp_2 = input.read_version().await? == ZMTP_2;
+        let peer = if is_zmtp_2 {
+            input.read_zmtp_2_handshake().await?
+        } else {
+            output.write_all(rest).await?;
+            input.read_handshake().await?
         };
-        output.write_all(&reply).await?;
-        socket.ok_or_else(|| violation("the peer's socket type is not accepted on this port"))?;
+        let Some(socket) = socket(&peer.socket) else {
+            if !is_zmtp_2 {
+                // The peer may have gone.
+                let _ = output.write_all(&encode_command("ERROR", b"\x11wrong socket type")).await;
+            }
+            let name = excerpt(&peer.socket);
+            return Err(violation(format!("this port does not accept {name} sockets")));
+        };
+        if is_zmtp_2 {
+            let number = SOCKET_TYPES.iter().position(|&name| name == socket);
+            // An identity frame follows each side's socket type. Ours is empty, and the peer may
+            // send its own only after it has our socket type.
+            output.write_all(&[number.expect("our socket types are listed") as u8, 0, 0]).await?;
+            input.receive(|_| ()).await?;
+        } else {
+            let instance = peer.instance.is_some().then_some(instance);
+            output.write_all(&encode_ready(socket, instance)).await?;
+        }
+        input.decoder.limit = limit + ENVELOPE_BYTES;
+        input.decoder.reservation = Some(reservation);
         Ok((peer, input, output))
     };
-    timeout(HANDSHAKE_TIMEOUT, accepting).await?
+    match timeout(HANDSHAKE_TIMEOUT, accepting).await {
+        Ok(Err(error)) if !is_probe => {
+            Err(violation(format!("the ZMTP handshake failed: {error}")))
+        }
+        Ok(accepted) => accepted,
+        Err(_) => Err(violation("the peer did not complete the ZMTP handshake in time")),
+    }
 }
 
 /// The settings of a [`Connection`].
@@ -509,8 +572,9 @@ impl Connection {
             let stream = connect_tcp(address).await?;
             let mut handshake = greeting().to_vec();
             handshake.extend_from_slice(&encode_ready(socket, instance.as_deref()));
-            let (peer, input, output) =
-                Input::open(stream, MESSAGE_LIMIT, &handshake, network).await?;
+            let (mut input, output) = Input::open(stream, &handshake, network).await?;
+            let peer = input.read_handshake().await?;
+            input.decoder.limit = MESSAGE_LIMIT + ENVELOPE_BYTES;
             if socket == "REQ" && !peer.is("ROUTER") && !peer.is("REP") {
                 let peer_socket = String::from_utf8_lossy(&peer.socket);
                 return Err(violation(format!("{socket} cannot connect to {peer_socket}")));

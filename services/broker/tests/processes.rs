@@ -369,6 +369,41 @@ async fn client_hears_from_the_broker_while_its_large_request_arrives() {
 }
 
 #[tokio::test]
+async fn zmtp_2_client_is_served_and_failed_handshakes_are_logged() {
+    let broker = Broker::start().await;
+    let _prime = broker.start_prime();
+    let send = async |bytes: &[u8]| {
+        let mut stream = TcpStream::connect(&broker.addresses[SERVICE]).await.expect("it listens");
+        stream.write_all(bytes).await.expect("sent");
+        stream
+    };
+    // The signature, the revision and REQ.
+    let mut stream = send(b"\xff\0\0\0\0\0\0\0\x03\x7f\x01\x03").await;
+    let mut greeting = [0; 14];
+    timeout(DEADLINE, stream.read_exact(&mut greeting)).await.expect("in time").expect("received");
+    assert_eq!(greeting[11..], [6, 0, 0], "ROUTER and an empty identity");
+    // As in JeroMQ, the identity waits for that greeting. A delimiter and the request follow.
+    stream.write_all(b"\0\x02id\x01\0\0\x09isprime 7").await.expect("sent");
+    let mut reply = [0; 14];
+    timeout(DEADLINE, stream.read_exact(&mut reply)).await.expect("in time").expect("received");
+    assert_eq!(&reply, b"\x01\0\0\x0a7 is prime");
+
+    let mut plain = handshake("REQ");
+    plain[12..17].copy_from_slice(b"PLAIN");
+    for (bytes, reason) in [
+        (&b"\x01\0"[..], "ZMTP 1.0"),
+        (&plain, "security mechanism"),
+        (&handshake("PUB"), "does not accept PUB"),
+        (&plain[..20], "handshake failed: the peer closed"),
+    ] {
+        let mut stream = send(bytes).await;
+        // The broker may have closed the connection already.
+        let _ = stream.shutdown().await;
+        until_logged(&broker.process, reason).await;
+    }
+}
+
+#[tokio::test]
 async fn hostile_and_vanishing_clients_do_not_stop_the_broker() {
     let broker = Broker::start().await;
     let _prime = broker.start_prime();

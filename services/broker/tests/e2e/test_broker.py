@@ -71,6 +71,38 @@ def test_client_on_the_service_port_gets_responses_of_any_worker(running, connec
         assert client.recv_string() == "7 is prime"
 
 
+def test_our_client_and_worker_use_a_legacy_server(tmp_path):
+    """The server does only what Lab 3 describes: it forwards each message unchanged."""
+    with contextlib.ExitStack() as stack:
+        context = zmq.Context()
+        stack.callback(context.destroy, linger=0)
+        sockets = [context.socket(kind) for kind in (zmq.REP, zmq.PUB, zmq.XPUB, zmq.SUB)]
+        ports = [bound.bind_to_random_port("tcp://127.0.0.1") for bound in sockets]
+        client_inputs, client_outputs, worker_inputs, worker_outputs = sockets
+        worker_outputs.subscribe("")
+        side = {"BROKER_SIDE_PORT": str(programs.free_port())}
+        worker = [cli.build(), "role", "broker-gcd", *ports[WORKER_INPUT:]]
+        stack.enter_context(programs.Process(tmp_path / "worker.log", *worker, **side))
+        # XPUB is a PUB socket that reports subscriptions.
+        assert worker_inputs.poll(1000 * TIMEOUT)
+        endpoints = ",".join(f"127.0.0.1:{port}" for port in ports[:WORKER_INPUT])
+        command = [cli.build(), "broker", "--timeout", TIMEOUT, "--endpoints", endpoints]
+        client = programs.Process(tmp_path / "client.log", *command, "gcd", 12, 18)
+        stack.enter_context(client)
+        assert client_inputs.poll(1000 * TIMEOUT)
+        assert client_inputs.recv_multipart() == [b"gcd 12 18"]
+        client_inputs.send(b"")
+
+        def client_prints_the_reply() -> bool:
+            # Messages are lost until each subscription has taken effect.
+            worker_inputs.send(b"gcd 12 18")
+            if worker_outputs.poll(100):
+                client_outputs.send_multipart(worker_outputs.recv_multipart())
+            return client.lines() == ["gcd for 12 18 is 6"]
+
+        wait_until("the client prints the reply", client_prints_the_reply)
+
+
 def forward_until_reply(worker: socket.socket, port: int) -> str:
     """Sends a request to the broker, and forwards a worker's connection until the reply arrives."""
     address = ("127.0.0.1", port)
