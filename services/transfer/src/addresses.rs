@@ -41,10 +41,14 @@ impl Addresses {
         Ok(found.with_context(|| format!("cannot resolve '{name}' as HOST:PORT"))?.collect())
     }
 
+    pub(crate) fn all(&self) -> Vec<SocketAddr> {
+        self.0.lock().expect("not poisoned").clone()
+    }
+
     /// Returns the addresses to try: one that responds, else the silent ones, else all, because the
     /// server may be starting.
     pub fn candidates(&self) -> Vec<SocketAddr> {
-        let all = self.0.lock().expect("not poisoned").clone();
+        let all = self.all();
         if all.len() == 1 {
             return all;
         }
@@ -66,7 +70,7 @@ impl Addresses {
 
     /// Pings all addresses, to explain a timeout.
     pub(crate) fn diagnose(&self) -> Vec<(SocketAddr, Reachability)> {
-        let all = self.0.lock().expect("not poisoned").clone();
+        let all = self.all();
         let results = ping(&all, 0);
         all.into_iter().zip(results).collect()
     }

@@ -35,6 +35,12 @@ const END_OF_STREAM_DELAY: Duration = Duration::from_millis(200);
 /// The maximum size of a directory listing, which is read into memory.
 const MAX_LISTING_BYTES: u64 = 256 << 20;
 
+/// A legacy server may crash on our `ClientHello`, and then looks like no server at all.
+const TEXTBOOK_HINT: &str =
+    "\nfor a server that accepts only Lab 1's messages, set ENSEMBLE_TEXTBOOK=on";
+const NOT_IN_TEXTBOOK: &str =
+    "Lab 1's protocol has no directories, keys or --resume; to use them, unset ENSEMBLE_TEXTBOOK";
+
 /// A client of one server.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -51,6 +57,8 @@ pub struct Client {
     /// Whether a traced transfer sends its trace context. Leave it off if the server may be a
     /// legacy one.
     pub sends_trace_context: bool,
+    /// Whether the client sends only Lab 1's messages, which can only upload a file.
+    pub is_textbook: bool,
 }
 
 /// The result of a finished transfer.
@@ -84,6 +92,7 @@ impl Client {
             handshake_timeout,
             idle_timeout: None,
             sends_trace_context: false,
+            is_textbook: false,
         }
     }
 
@@ -182,13 +191,15 @@ impl Client {
     ) -> anyhow::Result<Connection> {
         let (Action::Put { name, .. } | Action::Get { name }) = &action;
         let subject = if name.is_empty() { "the list of files" } else { name };
-        let candidates = self.server.candidates();
+        // Lab 1 has no ping with which to choose an address.
+        let candidates =
+            if self.is_textbook { self.server.all() } else { self.server.candidates() };
         let handshake_timeout = self.handshake_timeout / candidates.len().max(1) as u32;
         for address in candidates {
             // This machine may lack IPv6. The diagnosis below reports it.
             let Ok(socket) = bind_for(address) else { continue };
             let mut endpoint = Endpoint::new(socket, self.key.clone(), Side::Client)?;
-            let transfer = self.transfer(action.clone(), &content, handshake_timeout);
+            let transfer = self.transfer(action.clone(), &content, handshake_timeout)?;
             let peer = Peer { address, local: None };
             let request = SentRequest::to(&address.to_string(), PROTOCOL, method(&action));
             let mut connection = Connection::new(0, peer, name.clone(), transfer, content);
@@ -217,6 +228,9 @@ impl Client {
                 Outcome::Failed(reason) if !reason.starts_with("no response") => {
                     bail!("{address}: {subject}: {reason}")
                 }
+                Outcome::Failed(reason) if connection.is_address_validated && self.is_textbook => {
+                    bail!("{address}: {subject}: {reason}")
+                }
                 Outcome::Failed(reason) if connection.is_address_validated => {
                     let explanation = self.explain_idle_timeout(&connection);
                     bail!("{address}: {subject}: {reason}{explanation}")
@@ -224,21 +238,40 @@ impl Client {
                 Outcome::Failed(_) => content = connection.replace_content(Content::None),
             }
         }
-        bail!(self.explain_handshake_timeout(matches!(content, Content::Source(_))))
+        ensure!(
+            !self.is_textbook,
+            "{subject}: the server did not acknowledge the start message after 5 retries; check \
+             the address, and see the server's log"
+        );
+        let is_upload = matches!(content, Content::Source(_));
+        let hint = if is_upload && self.key.is_none() { TEXTBOOK_HINT } else { "" };
+        bail!("{}{hint}", self.explain_handshake_timeout(is_upload))
     }
 
-    fn transfer(&self, action: Action, content: &Content, handshake_timeout: Duration) -> Transfer {
-        let overhead = (DATA_HEADER + if self.key.is_some() { SEAL_OVERHEAD } else { 0 }) as u64;
+    fn transfer(
+        &self,
+        action: Action,
+        content: &Content,
+        handshake_timeout: Duration,
+    ) -> anyhow::Result<Transfer> {
         let is_file = matches!(content, Content::Source(_));
-        let client_hello = ClientHello { action, overhead, rate_limit: self.rate_limit };
         let may_fall_back = is_file && self.key.is_none();
+        if self.is_textbook {
+            let (Action::Put { name, size, resume: false, .. }, true) = (action, may_fall_back)
+            else {
+                bail!(NOT_IN_TEXTBOOK)
+            };
+            return Ok(Transfer::compat_client(PEER, name, size, self.rate_limit));
+        }
+        let overhead = (DATA_HEADER + if self.key.is_some() { SEAL_OVERHEAD } else { 0 }) as u64;
+        let client_hello = ClientHello { action, overhead, rate_limit: self.rate_limit };
         let id = chassis::seed();
         let mut transfer =
             Transfer::client(PEER, id, client_hello, may_fall_back, handshake_timeout);
         if let Some(timeout) = self.idle_timeout {
             transfer.set_idle_timeout(timeout);
         }
-        transfer
+        Ok(transfer)
     }
 
     /// Explains why the handshake has timed out at every address.

@@ -509,9 +509,9 @@ fn legacy_send(socket: &UdpSocket, server: SocketAddr, delimiter: &str, content:
     }
 }
 
-/// A legacy server, for one file. It repeats acknowledgements and ignores other messages. As in
-/// Python, a number may have spaces around it.
-fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
+/// A legacy server, for one file. It repeats acknowledgements, and ignores other messages unless
+/// it is strict. As in Python, a number may have spaces around it.
+fn legacy_receive(socket: &UdpSocket, delimiter: &str, is_strict: bool) -> (String, Vec<u8>) {
     let mut name = String::new();
     let mut size = usize::MAX;
     let mut next = 0;
@@ -521,6 +521,7 @@ fn legacy_receive(socket: &UdpSocket, delimiter: &str) -> (String, Vec<u8>) {
         let (length, client) = socket.recv_from(&mut message).expect("a message");
         // One character for each byte.
         let text = message[..length].iter().copied().map(char::from).collect::<String>();
+        assert!(!is_strict || text.starts_with(['s', 'd']), "{text}");
         let [kind, seqno, rest] = text.splitn(3, delimiter).collect::<Vec<_>>()[..] else {
             continue;
         };
@@ -564,10 +565,11 @@ fn a_legacy_client_sends_to_a_native_server() {
 
 #[test]
 fn a_native_client_sends_to_a_legacy_server() {
-    for delimiter in [" | ", "|"] {
+    for (delimiter, is_textbook) in [(" | ", false), ("|", false), (" | ", true), ("|", true)] {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        let client = Client::new(socket.local_addr().expect("bound"), DEADLINE);
-        let receiving = thread::spawn(move || legacy_receive(&socket, delimiter));
+        let client =
+            Client { is_textbook, ..Client::new(socket.local_addr().expect("bound"), DEADLINE) };
+        let receiving = thread::spawn(move || legacy_receive(&socket, delimiter, is_textbook));
         let content = content(50_000);
         let sent = client.put(file(&content), "a.txt", false, &mut |_| true).expect("sent");
         assert!(sent.is_unverified);
@@ -580,7 +582,7 @@ fn a_legacy_server_never_gets_the_end_of_a_changed_file() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let server = socket.local_addr().expect("bound");
     let control_socket = socket.try_clone().expect("open");
-    let receiving = thread::spawn(move || legacy_receive(&socket, "|"));
+    let receiving = thread::spawn(move || legacy_receive(&socket, "|", false));
     let client = Client { rate_limit: Some(50_000), ..Client::new(server, DEADLINE) };
     let source = file(&content(50_000));
     let sent = source.try_clone().expect("open");

@@ -21,8 +21,6 @@ const STORE_TIME: Duration = Duration::from_millis(30);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// With this buffer, stop-and-wait sends 1,000 bytes at once.
 const LEGACY_BUFFER: u64 = 1_008;
-/// How many `ClientHello`s a client sends before it also tries stop-and-wait.
-const RETRIES_UNTIL_FALLBACK: usize = 4;
 /// Why the server rejects a download.
 const MISSING: &str = "missing";
 
@@ -151,12 +149,7 @@ impl Connection {
         }
     }
 
-    /// Returns nothing for a `ClientHello` of a stop-and-wait client, so that it falls back.
-    fn datagram(&self, mut packet: Packet) -> Option<Datagram> {
-        if self.is_stop_and_wait && matches!(packet.message, Message::ClientHello(_)) {
-            return None;
-        }
-        // A client falls back only if the buffer size differs from the one our server announces.
+    fn datagram(&self, mut packet: Packet) -> Datagram {
         if let Message::Compat(compat::Message::Ack { buffer: Some(buffer), .. }) =
             &mut packet.message
         {
@@ -168,7 +161,7 @@ impl Connection {
             let is_inside = chunk.start + chunk.length <= source.size;
             datagram.origin = source.origin(chunk.start).filter(|_| is_inside);
         }
-        Some(datagram)
+        datagram
     }
 }
 
@@ -241,28 +234,25 @@ impl Node {
     fn begin(&mut self, job: Job, out: &mut Outbox<Self>) {
         let id = self.next_id();
         let name = job.id.0.to_string();
-        let is_stop_and_wait = matches!(job.kind, Kind::PutByStopAndWait(_));
-        let (action, source) = match job.kind {
-            Kind::Put(size) | Kind::PutByStopAndWait(size) => {
-                let attributes = Attributes::default();
-                let resume = job.is_retry && !is_stop_and_wait;
-                let action = Action::Put { name, size, attributes, resume };
-                (action, Some(Content::of_upload(job.id, size)))
-            }
-            Kind::Get => (Action::Get { name }, None),
+        let windowed = |action| {
+            let overhead = self.path.overhead;
+            let hello = ClientHello { action, overhead, rate_limit: self.rate_limit };
+            Transfer::client(SERVER, id, hello, false, HANDSHAKE_TIMEOUT)
         };
-        let hello =
-            ClientHello { action, overhead: self.path.overhead, rate_limit: self.rate_limit };
-        let transfer = Transfer::client(SERVER, id, hello, is_stop_and_wait, HANDSHAKE_TIMEOUT);
-        let size = source.as_ref().map_or(0, |source| source.size);
-        let connection = Connection::new(transfer, SERVER, id, job.id, size);
-        let connection = Connection { is_client: true, is_stop_and_wait, source, ..connection };
-        self.connections.insert(id, connection);
+        let (transfer, upload_size) = match job.kind {
+            Kind::Put(size) => {
+                let attributes = Attributes::default();
+                (windowed(Action::Put { name, size, attributes, resume: job.is_retry }), Some(size))
+            }
+            Kind::PutByStopAndWait(size) => {
+                (Transfer::compat_client(SERVER, name, size, self.rate_limit), Some(size))
+            }
+            Kind::Get => (windowed(Action::Get { name }), None),
+        };
+        let source = upload_size.map(|size| Content::of_upload(job.id, size));
+        let connection = Connection::new(transfer, SERVER, id, job.id, upload_size.unwrap_or(0));
+        self.connections.insert(id, Connection { is_client: true, source, ..connection });
         self.drive(id, Input::Start, None, out);
-        // The client falls back at once, so that the two protocols can be compared.
-        for _ in (0..RETRIES_UNTIL_FALLBACK).filter(|_| is_stop_and_wait) {
-            self.drive(id, Input::Timeout(transfer::Timer::Retransmit), None, out);
-        }
     }
 
     /// Passes a datagram to its transfer, or opens a new one. An unknown windowed connection is
@@ -361,9 +351,8 @@ impl Node {
                     out.persist(record);
                 }
                 Effect::Send(to, packet) => {
-                    if let Some(datagram) = connection.datagram(packet)
-                        && self.path.carries(&datagram)
-                    {
+                    let datagram = connection.datagram(packet);
+                    if self.path.carries(&datagram) {
                         out.send(to, datagram);
                     }
                 }

@@ -180,7 +180,9 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
         Trigger::Synced => routine("has synced its disk".to_owned(), Rule::NONE),
         Trigger::Unreachable(peer) => routine(format!("cannot reach {peer}"), Rule::NONE),
         Trigger::Request(request) if 0 < step.sent().count() => {
-            cause(format!("begins to {request}"), HELLO)
+            let is_stop_and_wait =
+                step.sent().any(|(_, sent)| matches!(sent.packet.message, Message::Compat(_)));
+            cause(format!("begins to {request}"), if is_stop_and_wait { REPEAT } else { HELLO })
         }
         Trigger::Request(request) => cause(format!("begins to {request}"), Rule::NONE),
         Trigger::Timeout(node::Timer::Bottleneck) => {

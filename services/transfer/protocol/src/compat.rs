@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use crate::mtu::BASE_PLPMTU;
-use crate::{Chunk, Notification, Output, Record, Timer, View};
+use crate::{Chunk, HELLO_TIMEOUT, Notification, Output, Record, Timer, View};
 
 /// The retransmission timeout, and the maximum number of retransmissions.
 const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -213,10 +213,21 @@ impl Sender {
         now: Duration,
         next: u64,
         buffer: Option<u64>,
+        delimiter: Delimiter,
         output: &mut Output<'_>,
     ) {
         if next != self.seqno + 1 {
             return;
+        }
+        if let Message::Start { delimiter: sent @ Delimiter::Spaced, .. } = &mut self.message
+            && delimiter == Delimiter::Bare
+        {
+            // The server has parsed the spaces as a part of the name, so the client starts over.
+            *sent = delimiter;
+            self.delimiter = delimiter;
+            self.retries = 0;
+            output.out.notify(Notification::ChangePort);
+            return output.out.arm(Timer::Retransmit, HELLO_TIMEOUT);
         }
         self.seqno = next;
         self.retries = 0;

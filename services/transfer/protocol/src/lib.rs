@@ -204,7 +204,7 @@ enum Role {
         server_hello: ServerHello,
         overhead: u64,
     },
-    /// A stop-and-wait server, with the message that opened the transfer.
+    /// Either side of a stop-and-wait transfer, with the message that opened it.
     Compat(compat::Message),
 }
 
@@ -253,6 +253,22 @@ impl Transfer {
             role,
             phase,
             idle_timeout: handshake_timeout,
+            last_received_at: Duration::ZERO,
+            start: None,
+        }
+    }
+
+    /// Creates a client that uploads a file with Lab 1's messages alone. `rate_limit` is in bytes
+    /// per second.
+    pub fn compat_client(peer: NodeId, name: String, size: u64, rate_limit: Option<u64>) -> Self {
+        let delimiter = Delimiter::Spaced;
+        let sender = compat::Sender::new(name.clone(), size, delimiter, rate_limit);
+        Self {
+            peer,
+            id: 0,
+            role: Role::Compat(compat::Message::Start { seqno: 0, name, size, delimiter }),
+            phase: Phase::CompatSending(sender),
+            idle_timeout: CLIENT_IDLE_TIMEOUT,
             last_received_at: Duration::ZERO,
             start: None,
         }
@@ -378,6 +394,7 @@ impl Transfer {
                 output.send(Message::ServerHello(server_hello.clone()));
             }
             (Role::Compat(_), Phase::CompatReceiving(receiver)) => receiver.start(output),
+            (Role::Compat(_), Phase::CompatSending(sender)) => sender.send(output),
             (Role::Compat(_), _) => (),
         }
     }
@@ -423,17 +440,12 @@ impl Transfer {
             let reason = "a legacy server cannot resume a transfer; try again without --resume";
             return output.out.notify(Notification::Failed(reason.to_owned()));
         }
-        let mut sender =
-            compat::Sender::new(name.clone(), *size, delimiter, client_hello.rate_limit);
-        if delimiter == Delimiter::Bare
-            && Delimiter::of_attempt(sent - HELLOS_BEFORE_FALLBACK) == Delimiter::Spaced
-        {
-            // The server has parsed the spaces as a part of the name, so the client starts over.
-            output.out.notify(Notification::ChangePort);
-            output.out.arm(Timer::Retransmit, HELLO_TIMEOUT);
-        } else {
-            sender.on_ack(now, 1, buffer, output);
-        }
+        let tried = match delimiter {
+            Delimiter::Spaced => delimiter,
+            Delimiter::Bare => Delimiter::of_attempt(sent - HELLOS_BEFORE_FALLBACK),
+        };
+        let mut sender = compat::Sender::new(name.clone(), *size, tried, client_hello.rate_limit);
+        sender.on_ack(now, 1, buffer, delimiter, output);
         self.phase = Phase::CompatSending(sender);
         self.idle_timeout = CLIENT_IDLE_TIMEOUT;
     }
@@ -649,8 +661,8 @@ impl Phase {
     fn receive_compat(&mut self, now: Duration, message: compat::Message, output: &mut Output<'_>) {
         use compat::Message::{Ack, Data, Start};
         match (self, message) {
-            (Self::CompatSending(sender), Ack { next, buffer, .. }) => {
-                sender.on_ack(now, next, buffer, output);
+            (Self::CompatSending(sender), Ack { next, buffer, delimiter }) => {
+                sender.on_ack(now, next, buffer, delimiter, output);
             }
             (Self::CompatReceiving(receiver), Start { .. }) => receiver.start(output),
             (Self::CompatReceiving(receiver), Data { seqno, chunk, .. }) => {

@@ -61,6 +61,7 @@ impl Client {
             let file = File::open(path).with_context(|| path.display().to_string())?;
             return self.put(file, name, resume, on_progress);
         }
+        ensure!(!self.is_textbook, super::NOT_IN_TEXTBOOK);
         // All steps are listed first, because the server's directory may lie inside this one.
         let mut steps = Vec::new();
         let mut total = Summary::default();

@@ -43,7 +43,9 @@ const GENERATED_NAME: &str = "ensemble-generated.bin";
   ensemble transfer get notes.txt --into /tmp --resume
 
 Without a key, anyone on the network path can read the files. Set the same TRANSFER_KEY here and \
-on the server, or use --key."
+on the server, or use --key.
+
+With ENSEMBLE_TEXTBOOK=on, `put` sends only the stop-and-wait messages of Lab 1."
 )]
 enum Transfer {
     /// Send files and directories, preserving their permissions and modification times
@@ -169,7 +171,8 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
     let names = paths.iter().map(|path| name_at_server(path, &target));
     let names = names.collect::<Result<Vec<_>, _>>()?;
     reject_duplicates(names.iter().map(String::as_str))?;
-    let client = options.connect(session, server).await?;
+    let is_textbook = session.setting("ENSEMBLE_TEXTBOOK").is_some_and(|value| value == "on");
+    let client = Client { is_textbook, ..options.connect(session, server).await? };
     let resume = options.resume;
     let mut skipped = Vec::new();
     for (path, name) in paths.into_iter().zip(names) {
@@ -313,6 +316,7 @@ impl Options {
             handshake_timeout: session.deadline(),
             idle_timeout: session.timeout(),
             sends_trace_context,
+            is_textbook: false,
         })
     }
 }
@@ -350,14 +354,14 @@ async fn run_with_progress(
     };
     tokio::select! {
         () = show_progress => (),
-        () = session.ctrl_c() => {
+        () = session.interrupted() => {
             let _ = tokio::time::timeout(INTERRUPT_TIMEOUT, working).await;
             return Err(Failure::silent(INTERRUPTED));
         }
     }
     let Summary { files, bytes, resumed_bytes, skipped, is_unverified } = working.await??;
     if is_unverified {
-        session.progress("sent to a legacy server, without a hash, mode or time").await;
+        session.progress("sent by stop-and-wait, without a hash, mode or time").await;
     }
     let seconds = started.elapsed().as_secs_f64();
     let rate = size(((bytes - resumed_bytes) as f64 / seconds) as u64);
