@@ -4,16 +4,20 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use chassis::client::CallError;
+use chassis::client::channel::connect_tcp;
 use chassis::telemetry::Span;
-use chassis::{Services, advice};
+use chassis::{Flow, NetworkFaults, Services, advice, log_limited};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tracing::warn;
 
 use crate::Member;
 use crate::client::{Client, Registration};
 
-/// The heartbeat interval in the original spec (`docs/origin.md`).
+/// The heartbeat in the original spec (`docs/origin.md`).
+pub(crate) const HEARTBEAT: &[u8] = b"Heartbeat";
+/// The heartbeat interval in the original spec.
 const MAX_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a stopping process waits for the registry.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -57,6 +61,21 @@ pub fn send_during<A>(
         result
     };
     (services, work)
+}
+
+/// Sends the original spec's heartbeats, each on a new connection. The registry never responds.
+pub(crate) async fn send_to_legacy(registry: &str, network: NetworkFaults) -> Infallible {
+    let mut interval = tokio::time::interval(MAX_INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        network.transmit(Flow::Outgoing).await;
+        let sending = async { connect_tcp(registry).await?.write_all(HEARTBEAT).await };
+        match timeout(MAX_INTERVAL, sending).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(()) => log_limited!(INFO, "heartbeats", "sent a heartbeat to {registry}"),
+            Err(error) => warn!(registry, %error, "heartbeat failed"),
+        }
+    }
 }
 
 async fn send(

@@ -19,6 +19,7 @@ use tracing::{Instrument as _, info_span, warn};
 use crate::client::Client;
 use crate::source::{read_number, receive};
 use crate::traces::{ASSIGN, RECEIVE};
+use crate::worker::SEGMENT_BYTES;
 use crate::{IO_TIMEOUT, Member, Server, Square, State};
 
 /// How long a worker may take before the next one gets the number.
@@ -47,7 +48,11 @@ pub async fn assign(
     let request = worker.start_request(ASSIGN);
     let exchange = async {
         let mut stream = TcpStream::connect(&worker.address).await?;
-        let task = format!("{number}{}\n", request.line_suffix(worker.accepts_context));
+        let mut task = format!("{number}{}", request.line_suffix(worker.accepts_context));
+        // The original spec has no newline. It saves our worker from waiting for more digits.
+        if worker.accepts_context || SEGMENT_BYTES < task.len() {
+            task.push('\n');
+        }
         stream.write_all(task.as_bytes()).await?;
         // The limit leaves room for an error message.
         let square = read_number(stream, 2 * task.len() + 1024).await?;

@@ -25,14 +25,13 @@ use tracing::{error, warn};
 
 use crate::IO_TIMEOUT;
 use crate::failover::Failover;
+use crate::heartbeats::HEARTBEAT;
 use crate::members::{Member, Members, State};
 
 const DETECTION_INTERVAL: Duration = Duration::from_millis(250);
 /// How many registrations may wait for the disk. Heartbeats wait behind them, so a burst would
 /// otherwise make healthy members fail.
 const REGISTRATIONS_LIMIT: usize = 16;
-/// The heartbeat of legacy nodes (`docs/origin.md`).
-const HEARTBEAT: &[u8] = b"Heartbeat";
 
 /// The durable state of the registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

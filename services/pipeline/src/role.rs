@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
+use chassis::client::channel::check_address;
 use chassis::telemetry::Requests;
 use chassis::{Chassis, Role, Settings as _, Tls};
 use tokio::net::TcpStream;
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::client::Client;
-use crate::heartbeats::send_during;
+use crate::heartbeats::{send_during, send_to_legacy};
 use crate::master::Master;
 use crate::registry::Registry;
 use crate::source::Source;
@@ -55,8 +56,11 @@ chassis::settings! {
         address: String = "127.0.0.1:12345",
         /// The gRPC address for health checks, metrics and observers, as `host:port`.
         side_address: String = "127.0.0.1:50143",
-        /// The registry's gRPC address, as `host:port`.
+        /// The registry's gRPC address, as `host:port`. For a registry that speaks the original TCP
+        /// protocol, set PIPELINE_LEGACY_REGISTRY instead.
         registry: Option<String> = "",
+        /// The address of a registry that gets the bytes `Heartbeat` every 3 s, as `host:port`.
+        legacy_registry: Option<String> = "",
         /// How long the registry waits for a heartbeat before it considers this process failed, in
         /// milliseconds. The default is 3000.
         ttl_ms: Option<u32> = "" in TTL_RANGE_MS,
@@ -258,7 +262,16 @@ async fn worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let worker = Worker::new(&chassis, address.port(), settings.max_digits);
     let server = worker.clone();
     let serve = move |stream, _| server.clone().serve(stream);
-    let work = listen_for_exchanges(&mut chassis, "tasks", address, serve).await?;
+    let tasks = listen_for_exchanges(&mut chassis, "tasks", address, serve).await?;
+    let network = chassis.faults.network();
+    let work = async {
+        let Some(registry) = &settings.legacy_registry else { return tasks.await };
+        check_address(registry).context("PIPELINE_LEGACY_REGISTRY")?;
+        tokio::select! {
+            result = tasks => result,
+            never = send_to_legacy(registry, network) => match never {},
+        }
+    };
     let id = member.id.clone();
     let epoch = watch::Sender::default();
     let (services, work) = send_during(work, registry, member, epoch);

@@ -23,7 +23,7 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// without data.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 /// A longer number may arrive in several TCP segments, so it must end with a line break.
-const SEGMENT_BYTES: usize = 1024;
+pub(crate) const SEGMENT_BYTES: usize = 1024;
 /// How many such long numbers a worker squares at once. Hundreds of threads would leave no CPU time
 /// for its heartbeats.
 const LONG_NUMBERS_LIMIT: usize = 8;

@@ -201,6 +201,23 @@ async fn legacy_programs_and_commands_are_served() {
 }
 
 #[tokio::test]
+async fn legacy_registry_gets_one_heartbeat_per_connection() {
+    let registry = TcpListener::bind("127.0.0.1:0").expect("a port");
+    registry.set_nonblocking(true).expect("set");
+    let variables = [
+        ("PIPELINE_ADDRESS", free_address()),
+        ("PIPELINE_SIDE_ADDRESS", free_address()),
+        ("PIPELINE_LEGACY_REGISTRY", registry.local_addr().expect("an address").to_string()),
+    ];
+    let worker = Process::start(WORKER, variables);
+    for _ in 0..2 {
+        let (stream, _) = until(&worker, async || registry.accept().ok()).await;
+        stream.set_nonblocking(false).expect("set");
+        assert_eq!(io::read_to_string(stream).expect("received"), "Heartbeat");
+    }
+}
+
+#[tokio::test]
 async fn certificates_of_a_directory_are_reloaded() {
     let directory = tempfile::tempdir().expect("a directory");
     let write_certificate = || {
@@ -379,7 +396,7 @@ async fn legacy_source_and_worker_get_no_trace_context() {
     pipeline.register("source", &source).await;
     pipeline.register("worker", &worker).await;
     pipeline.nodes.run_with("master", &[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url())]);
-    for (server, response, request) in [(source, "7", ""), (worker, "49", "7\n")] {
+    for (server, response, request) in [(source, "7", ""), (worker, "49", "7")] {
         server.set_nonblocking(true).expect("set");
         let (mut stream, _) = until(&pipeline.nodes["master"], async || server.accept().ok()).await;
         stream.set_nonblocking(false).expect("set");
