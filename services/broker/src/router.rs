@@ -92,7 +92,7 @@ pub(crate) struct View {
     connections: usize,
     /// The number of open connections of each socket that has one.
     sockets: BTreeMap<Port, usize>,
-    /// Some of the connections that send requests.
+    /// Some of the connections that send requests to the service port.
     clients: Vec<PeerId>,
     sample: queue::Sample,
     service_port: u16,
@@ -195,7 +195,7 @@ impl Router {
         let mut clients = Vec::new();
         for (&(port, peer), connection) in &self.connections {
             *sockets.entry(port).or_default() += 1;
-            if connection.is_client(port) && clients.len() < CLIENTS_LIMIT {
+            if port == Port::Service && !connection.is_worker && clients.len() < CLIENTS_LIMIT {
                 clients.push(peer);
             }
         }

@@ -3,7 +3,7 @@
 
 import { faultsUnavailable, injectFault } from "/page/control.js";
 import { byId, element, icon, patch, setText } from "/page/dom.js";
-import { activeFaults, nodesOf } from "/page/state.js";
+import { activeFaults, hasExited, nodesOf } from "/page/state.js";
 import { list, record, text } from "/page/values.js";
 
 const part = (name) => byId(`fault-${name}`);
@@ -68,12 +68,14 @@ export class FaultMenu {
     const faults = activeFaults(node, now);
     const items = faults.map(([picture, words]) => element("li", icon(picture), ` ${words}`));
     patch(part("list"), items);
-    const isEnabled = node.faults_on && app.live;
+    const obstacle =
+      faultsUnavailable(app, node) || (hasExited(node) ? `${node.service} is not running.` : "");
+    const isEnabled = obstacle === "";
     part("list").hidden = faults.length === 0;
     part("heal").hidden = faults.length === 0 || !isEnabled;
     part("menu").hidden = !isEnabled;
     part("note").hidden = isEnabled;
-    setText(part("note"), faultsUnavailable(app, node));
+    setText(part("note"), obstacle);
     const peers = nodesOf(app.state, node.system).filter(
       (each) => each.key !== node.key && each.has_peers && node.has_peers,
     );

@@ -4,10 +4,9 @@
 import { control, faultsUnavailable, injectFault, otherMachine } from "/page/control.js";
 import { element, icon, patch, set, setText } from "/page/dom.js";
 import { truncate, words } from "/page/format.js";
-import { activeFaults, conditionOf, leads, roleOf } from "/page/state.js";
+import { activeFaults, conditionOf, hasExited, leads, roleOf } from "/page/state.js";
 
-const isDown = (node) =>
-  node.process ? !["running", "paused"].includes(node.process) : node.health === "unreachable";
+const isDown = (node) => (node.process ? hasExited(node) : node.health === "unreachable");
 const needsProcess = (app, node) =>
   faultsUnavailable(app, node) || (isDown(node) ? `${node.service} is not running.` : "");
 

@@ -6,7 +6,7 @@ import { byId, icon, set, setText } from "/page/dom.js";
 import { Feed } from "./feed.js";
 import { age, count, truncate, title, words } from "/page/format.js";
 import { LogView } from "./logs.js";
-import { conditionOf, roleOf } from "/page/state.js";
+import { conditionOf, hasExited, isReporting, roleOf } from "/page/state.js";
 import { Tree } from "/page/tree.js";
 import { byName, number } from "/page/values.js";
 
@@ -63,16 +63,16 @@ export class Panel {
     }
     setText(part("title"), node.service);
     setText(part("role"), `${words(roleOf(node))} · ${node.role} on ${node.host}`);
-    setText(part("health"), title(conditionOf(node)));
+    setText(part("health"), node.process === "restarting" ? "Down" : title(conditionOf(node)));
     set(part("health"), { "data-health": node.health });
-    const since = node.since > 0 ? `for ${age(now - node.since)}` : "";
+    // The supervisor can report an exit before the health changes.
+    const isSettled = node.health === "unreachable" || isReporting(node);
+    const since = node.since > 0 && isSettled ? `for ${age(now - node.since)}` : "";
     setText(part("since"), node.waiting ? `${since}. It ${node.waiting}` : since);
     setText(part("address"), node.address || "unknown");
-    setText(
-      part("started"),
-      node.started === null ? "start time unknown" : `running for ${age(now - node.started)}`,
-    );
+    setText(part("started"), describeProcess(node, now));
     setText(part("traffic"), describeTraffic(app.state, node));
+    setText(part("state").firstChild, isReporting(node) ? "State" : "Last known state");
     const query = new URLSearchParams({ service: node.role, node: node.name });
     set(part("traces"), { href: `#/traces/?${query}` });
     this.faultMenu.update(app, node, now);
@@ -86,8 +86,19 @@ export class Panel {
   }
 }
 
+/** The start time of a node that is not reporting may be that of an earlier process. */
+function describeProcess(node, now) {
+  if (node.process === "restarting") return "not running, restarts soon";
+  if (hasExited(node)) return "not running";
+  if (node.process === "paused") return "paused";
+  if (!isReporting(node)) return "not responding";
+  return node.started === null ? "start time unknown" : `running for ${age(now - node.started)}`;
+}
+
 /** The traffic of a node by peer. */
-function describeTraffic(state, { system, traffic }) {
+function describeTraffic(state, node) {
+  const { system } = node;
+  const traffic = isReporting(node) ? node.traffic : {};
   const serviceOf = (name) => state.nodes.get(`${system}/${name}`)?.service ?? name;
   const peers = Object.entries(traffic)
     .filter(([, rate]) => number(rate) > 0)

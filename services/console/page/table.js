@@ -36,7 +36,7 @@ export class Table {
     const values = columns.map((name) => truncate(formatField(name, record(view)[name]), 24));
     return element(
       "tr",
-      { "data-key": key },
+      { "data-key": key, "data-health": health },
       element("th", { scope: "row" }, button),
       cells([words(health), ...values], "td.numbers"),
     );

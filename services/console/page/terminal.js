@@ -31,6 +31,7 @@ export class Terminal {
       role: "log",
       "aria-label": "Output",
       tabindex: "0",
+      hidden: true,
     });
     this.footer = element("span.soft.numbers#command-outcome");
     this.element = element(
@@ -94,6 +95,8 @@ export class Terminal {
       else if (!(error instanceof ReportedFailure)) this.print(error.message, "error");
     } finally {
       this.running.delete(controller);
+      // The box stays open between two commands that print, so that the drawing keeps its size.
+      this.output.hidden = !this.output.hasChildNodes();
     }
   }
 
@@ -121,6 +124,7 @@ export class Terminal {
   print(line, kind) {
     const printed = element("span", { class: kind }, `${line}\n`);
     this.output.append(printed);
+    this.output.hidden = false;
     while (this.output.childNodes.length > LINES_LIMIT) this.output.firstChild.remove();
     this.scrollTo(printed);
     return printed;
@@ -130,6 +134,9 @@ export class Terminal {
   scrollTo(printed) {
     cancelAnimationFrame(this.scrolling);
     this.scrolling = requestAnimationFrame(() => {
+      // The box grows with its output up to a limit, and does not shrink again.
+      const { scrollHeight, offsetHeight, clientHeight, style } = this.output;
+      style.setProperty("--needed", `${scrollHeight + offsetHeight - clientHeight}px`);
       this.output.scrollTop = printed.previousSibling ? printed.offsetTop : 0;
     });
   }

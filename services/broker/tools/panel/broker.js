@@ -1,5 +1,6 @@
 // Draws the broker. Requests leave the clients, wait in their service's queue, and go to a worker.
-// If a worker dies, its request returns to the queue in a different color.
+// If a worker dies, its request returns to the queue in a different color. Lab 3's four sockets
+// are beside this flow.
 
 import {
   Clients,
@@ -7,6 +8,7 @@ import {
   box,
   dot,
   inFlow,
+  isCramped,
   isDown,
   isUpright,
   label,
@@ -14,8 +16,7 @@ import {
   wire,
   wireKind,
 } from "/page/flow.js";
-import { cells, element, patch, table } from "/page/dom.js";
-import { count, short, truncate } from "/page/format.js";
+import { count, short, some, truncate } from "/page/format.js";
 import { inColumn } from "/page/stage.js";
 import { byName, list, number, record, text } from "/page/values.js";
 
@@ -47,13 +48,13 @@ const SERVICES = new Map([
   ["broker-prime", "isprime"],
 ]);
 const QUEUES_LIMIT = 4;
-const SOCKETS = {
-  service: "ROUTER to clients, DEALER to workers: one worker and one reply for each request",
-  client_inputs: "REP: legacy clients send lines",
-  client_outputs: "PUB: all legacy clients receive all replies",
-  worker_inputs: "PUB: all legacy workers of a service receive its lines",
-  worker_outputs: "SUB: legacy workers publish replies",
-};
+/** The room for Lab 3's sockets beside the flow, in rem. */
+const LAB_ROOM = 4.8;
+/** The two ways through Lab 3's sockets. `offset` is the distance from the flow, in rem. */
+const LAB_LANES = [
+  { offset: 1.2, ends: ["client_inputs", "worker_inputs"], types: ["REP", "PUB"], arrows: "→↓" },
+  { offset: 3.2, ends: ["client_outputs", "worker_outputs"], types: ["PUB", "SUB"], arrows: "←↑" },
+];
 
 export const legend = [
   ["pending", { class: "block", "data-kind": "active" }],
@@ -84,7 +85,15 @@ export function observe({ nodes, shapes }) {
   }
 }
 
-export function place(nodes, area) {
+/** The part of an area for the flow through the service port. */
+function flowArea(area) {
+  if (isCramped(area)) return area;
+  const side = isUpright(area) ? "width" : "height";
+  return { ...area, [side]: area[side] - LAB_ROOM * area.rem };
+}
+
+export function place(nodes, whole) {
+  const area = flowArea(whole);
   const broker = { ...inFlow(area, area.isThin ? 0.33 : 0.29, 0.5), side: "below" };
   return new Map([...nodes.map(({ name }) => [name, broker]), ...placeWorkers(nodes, area)]);
 }
@@ -106,21 +115,14 @@ function placeWorkers(nodes, area) {
   return inColumn(workers, WORKER * height, "right", row).map(turn);
 }
 
-export class Details {
-  more = element("section.stack");
-
-  update({ nodes }) {
-    patch(this.more, socketTable(record(viewOf(nodes).sockets)));
-  }
-}
-
 export class Backdrop extends Diagram {
   clients = new Clients(this);
 
   update(scene) {
     const { clients } = this;
-    const { app, nodes, area } = scene;
-    this.begin(scene);
+    const { app, nodes } = scene;
+    const area = flowArea(scene.area);
+    this.begin({ ...scene, area });
     const broker = brokerOf(nodes);
     const view = viewOf(nodes);
     const sample = record(view.sample);
@@ -141,7 +143,8 @@ export class Backdrop extends Diagram {
     const kind = wireKind(broker);
     const shapes = [
       clients.shapes(ROUTER, kind),
-      box(this.at(ROUTER, 0.01), this.at(DEALER, 0.99), kind),
+      box(this.at(ROUTER, 0.01), inFlow(scene.area, DEALER, 0.99), kind),
+      area !== scene.area && this.labShapes(record(view.sockets), kind),
       workers.map((worker) => this.workerShapes(worker, queues, broker)),
       this.socket(ROUTER, "ROUTER socket for clients", view),
       this.socket(DEALER, "DEALER socket for workers", view),
@@ -158,16 +161,59 @@ export class Backdrop extends Diagram {
     ];
   }
 
+  /** Lab 3's sockets, and its clients and workers. `peers` has each socket's connections. */
+  labShapes(peers, kind) {
+    const { isNarrow } = this;
+    const at = (along, offset, ahead = 0) =>
+      isNarrow ? shift(this.at(along, 1), offset, ahead) : shift(this.at(along, 1), ahead, offset);
+    const lane = ({ offset, ends, types, arrows }) => {
+      const socket = (end, along, ahead) => [
+        box(
+          at(along, offset - 0.75, ahead - 4.8),
+          at(along, offset + 0.75, ahead + 4.8),
+          peers[ends[end]] > 0 ? null : "quiet",
+        ),
+        label(at(along, offset, ahead), `${ends[end]} (${types[end]})`, isNarrow && "vertical"),
+      ];
+      return [
+        wire(at(0.1, offset), at(JOB, offset), kind),
+        socket(0, ROUTER - 0.016, 4.8),
+        socket(1, DEALER + 0.016, -4.8),
+        label(at((DEALER + 0.016 + JOB) / 2, offset - 0.6), arrows[Number(isNarrow)], "title"),
+      ];
+    };
+    const group = (along, text) => [
+      box(at(along - 0.06, 0.2), at(along + 0.06, LAB_ROOM - 0.6), "quiet"),
+      label(shift(at(along, 2.2), 0, -0.6), "Lab 3", "title"),
+      label(shift(at(along, 2.2), 0, 0.6), text),
+    ];
+    return [
+      LAB_LANES.map(lane),
+      group(0.07, some(number(peers.client_inputs), "client")),
+      group(JOB + 0.06, some(number(peers.worker_inputs), "worker")),
+    ];
+  }
+
   queueShapes({ service, waiting, across }) {
     const half = this.isNarrow ? 0.065 : 0.045;
-    const top = this.isNarrow ? this.at(TAIL, across) : this.at((TAIL + HEAD) / 2, across - half);
-    return [
-      !this.isNarrow && wire(this.at(ROUTER + 0.016, across), this.at(TAIL, across)),
+    const edge = this.at((TAIL + HEAD) / 2, across - half);
+    const name = `${truncate(service, 10)} queue`;
+    const length = `${count(waiting)} waiting`;
+    const shapes = [
+      wire(this.at(ROUTER + 0.016, across), this.at(TAIL, across)),
       box(this.at(TAIL, across - half), this.at(HEAD, across + half), "quiet"),
-      !this.isSmall && label(shift(top, 0, -1.8), `${truncate(service, 10)} queue`, "title"),
+    ];
+    if (this.isNarrow) {
+      const caption = this.isSmall ? truncate(service, 8) : `${name}, ${length}`;
+      return [shapes, label(shift(edge, -0.7, 0), caption, "vertical")];
+    }
+    const below = shift(this.at((TAIL + HEAD) / 2, across + half), 0, 0.7);
+    return [
+      shapes,
+      !this.isSmall && label(shift(edge, 0, -1.8), name, "title"),
       label(
-        shift(top, 0, this.area.isLow && across > 0.5 ? 1.4 : -0.7),
-        this.isSmall ? truncate(service, 8) : `${count(waiting)} waiting`,
+        this.area.isLow && across > 0.5 ? below : shift(edge, 0, -0.7),
+        this.isSmall ? truncate(service, 8) : length,
       ),
     ];
   }
@@ -245,11 +291,3 @@ const spread = (items) =>
   items
     .toSorted((a, b) => byName(a.service, b.service))
     .map((item, index) => ({ ...item, across: (index + 0.5) / items.length }));
-
-function socketTable(connections) {
-  const rows = Object.entries(SOCKETS).map(([name, use]) =>
-    element("tr", cells([name, use, count(connections[name])])),
-  );
-  const headings = ["Port", "Socket", "Peers"];
-  return [element("h2", "Sockets"), table("table", headings, element("tbody", rows))];
-}

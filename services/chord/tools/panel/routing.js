@@ -127,6 +127,7 @@ export function fingerTable(member, bits, path, nameOf) {
   };
   const rows = (bits <= ROWS_LIMIT ? Array.from({ length: bits }, single) : runs).map(row);
   const fingers = table("table.finger-table", ["Finger", "Start", "Node"], element("tbody", rows));
-  fingers.prepend(element("caption", `Fingers of ${nameOf(member.at)}`));
+  const heading = member.node.status === "down" ? "Last known fingers" : "Fingers";
+  fingers.prepend(element("caption", `${heading} of ${nameOf(member.at)}`));
   return fingers;
 }

@@ -1,5 +1,8 @@
-// A function body that runs in the page: returns the texts whose contrast is too low.
+// A function body that runs in the page: returns the texts and lines whose contrast is too low.
 const MIN_CONTRAST = 4.5;
+const MIN_LINE_CONTRAST = 3;
+const LINES = `.diagram-wire, .diagram-box, .lifeline, .rim, .arc, .finger, .hop,
+  .spread:not([data-crowded]) path, .wall line, .trace-path line, .sequence-axes`;
 const rgba = (color) => {
   const [a, b, c, alpha = 1] = (color.match(/-?[\d.]+(e-?\d+)?/g) ?? []).map(Number);
   return color.startsWith("color(") ? [a * 255, b * 255, c * 255, alpha] : [a, b, c, alpha];
@@ -82,6 +85,13 @@ while (walker.nextNode()) {
     found.add(`${ratio.toFixed(1)} ${element.tagName}.${name} “${text.data.trim().slice(0, 40)}” `
       + `${ink.slice(0, 3).map(Math.round)} on ${behind.slice(0, 3).map(Math.round)}`);
   }
+}
+for (const line of document.querySelectorAll(LINES)) {
+  if (!line.checkVisibility({ visibilityProperty: true })) continue;
+  const behind = background(line.closest("svg").parentElement);
+  const [red, green, blue, alpha] = rgba(getComputedStyle(line).stroke);
+  const ratio = contrast(over([red, green, blue, alpha * opacity(line)], behind), behind);
+  if (ratio < MIN_LINE_CONTRAST) found.add(`${ratio.toFixed(1)} ${line.tagName}.${line.classList}`);
 }
 window.scrollTo(0, 0);
 return [...found];

@@ -1,5 +1,6 @@
 // Returns what misleads or cannot be read on a page: text below 11 px after scaling,
-// a node or a log entry in a color that its legend lacks, and purple for anything but a fault.
+// a node or a log entry in a color that its legend lacks, purple for anything but a fault,
+// a wire that ends in nothing, and an output box without output.
 const problems = new Set();
 const visible = (css, root = document) =>
   [...root.querySelectorAll(css)].filter((it) => it.checkVisibility({ visibilityProperty: true }));
@@ -29,4 +30,25 @@ for (const it of visible("#drawing :is(svg *, .swatch)")) {
     if (blue > red && red > green + 25) problems.add(`${it.tagName}.${it.classList} is purple`);
   }
 }
+
+const touches = ({ x, y }, { left, top, right, bottom }) =>
+  x > left - 2 && x < right + 2 && y > top - 2 && y < bottom + 2;
+const endsOf = (wire) =>
+  [0, wire.getTotalLength()].map((length) =>
+    DOMPoint.fromPoint(wire.getPointAtLength(length)).matrixTransform(wire.getScreenCTM()),
+  );
+for (const picture of visible(".live .picture")) {
+  const boundsOf = (css) => visible(css, picture).map((it) => it.getBoundingClientRect());
+  const nodes = boundsOf(".glyph-body");
+  // A box around a node is a process or a host, and a wire can dangle inside it.
+  const boxes = boundsOf(".diagram-box").filter((box) => !nodes.some((it) => touches(it, box)));
+  const ends = visible(".diagram-wire", picture).flatMap(endsOf);
+  for (const end of ends) {
+    const joints = ends.filter((it) => it !== end).map(({ x, y }) => new DOMRect(x, y));
+    if (![...nodes, ...boxes, ...joints].some((shape) => touches(end, shape)))
+      problems.add(`a wire of ${picture.id} ends in nothing`);
+  }
+}
+
+if (visible("#command-output:empty").length > 0) problems.add("the output box is empty");
 return [...problems];

@@ -1,4 +1,5 @@
-//! Tests that the page recovers from truncated responses and from a console restart.
+//! Tests that the page recovers from truncated responses and from a console restart. The proxy
+//! serves the console under a path, as JupyterHub does.
 
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -14,6 +15,8 @@ use crate::cluster::Topology;
 use crate::page::Page;
 use crate::sandbox::eventually;
 
+/// The proxy removes this from each path, and forwards no request without it.
+const PREFIX: &str = "/proxy/8080";
 /// The headers of a response whose body never arrives.
 const CUT_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n";
 const BAD_GATEWAY: &[u8] = b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
@@ -27,7 +30,8 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     for path in ["/systems", "/overlay/0/stage.js", "/overlay/stage.css"] {
         proxy.inject(path, Fault::Cut);
     }
-    page.open(&proxy.address);
+    // The page must add the slash after the prefix.
+    page.open(&format!("{}{PREFIX}#", proxy.address));
     // The browser logs every failed request. A new console knows no node, and so no log, at first.
     page.allowed_errors.extend([
         "net::ERR_",
@@ -42,6 +46,7 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
     log(cluster, &proxy, page);
     lost_response(cluster, &proxy, page);
     command(cluster, page);
+    simulator(cluster, page);
     assert_eq!(*proxy.faults.lock().expect("not poisoned"), [], "every fault has taken effect");
 }
 
@@ -161,6 +166,15 @@ fn command(cluster: &mut Topology, page: &Page) {
     }
 }
 
+/// The link to the simulator, its modules and the redirect to the lessons stay under the prefix.
+fn simulator(cluster: &mut Topology, page: &Page) {
+    cluster.start_console(&[]);
+    page.click("#simulate");
+    page.expect("#picture .glyph");
+    page.run("location.assign('./');", &[]);
+    page.expect("main[data-view=lessons] #view-title");
+}
+
 /// Forwards the connections of the browser to the console, and breaks chosen responses.
 #[derive(Clone)]
 struct Proxy {
@@ -229,6 +243,9 @@ impl Proxy {
         let mut requests = BufReader::new(browser);
         loop {
             let request = read_request(&mut requests)?;
+            let (method, rest) = request.split_once(' ').expect("a request line");
+            let rest = rest.strip_prefix(PREFIX).ok_or(io::ErrorKind::NotFound)?;
+            let request = format!("{method} /{}", rest.trim_start_matches('/'));
             match self.take_fault(request.lines().next().unwrap_or_default()) {
                 None => console.write_all(request.as_bytes())?,
                 Some(Fault::Cut) => return browser.write_all(CUT_RESPONSE),

@@ -41,6 +41,11 @@ pub(crate) fn smoke_test(page: &mut Page) {
     for system in catalog::PANELS.iter().map(|panel| panel.system) {
         let _sandbox = start(page, system);
         page.expect("#drawing svg [data-node]");
+        if system == "broker" {
+            for socket in ["client_inputs", "client_outputs", "worker_inputs", "worker_outputs"] {
+                page.expect_text("#broker-picture", socket);
+            }
+        }
         succeed(&format!("the first action of {system}"), || run_action(page, 1));
         for view in [system, "overview"] {
             page.visit(view);
@@ -203,6 +208,9 @@ fn stop_and_partition(sandbox: &Sandbox, page: &Page, service: &str) {
     page.click("#node-stop:not([aria-disabled])");
     page.expect_text("#node-status", "stopped");
     assert_eq!(sandbox.service(service)["state"], "stopped");
+    page.click("#node-details");
+    page.expect_text("#panel-started", "not running");
+    page.click("#panel-close");
     page.click("#node-start");
     wait_until_all_serve(sandbox, page);
     page.click("#node-partition:not([aria-disabled])");

@@ -16,6 +16,10 @@ export const backdropOf = (draw, selector = "g") =>
 /** A flow runs from left to right, or from top to bottom in an upright area. */
 export const isUpright = ({ width, height }) => height > width * 1.3;
 
+/** Whether a flow has room for only a few labels. */
+export const isCramped = ({ width, height, rem, isLow }) =>
+  isLow || Math.max(width, height) < rem * 38;
+
 /** The point at these fractions along and across the flow. */
 export function inFlow(area, along, across) {
   const [x, y] = isUpright(area) ? [across, along] : [along, across];
@@ -30,12 +34,12 @@ export class Diagram {
   chipKeys = new Set();
   counters = new Map();
 
-  /** Begins an update. A diagram that `isSmall` has room for only a few labels. */
+  /** Begins an update. */
   begin({ area, jumped }) {
     this.area = area;
     this.jumped = jumped;
     this.isNarrow = isUpright(area);
-    this.isSmall = area.isLow || Math.max(area.width, area.height) < area.rem * 38;
+    this.isSmall = isCramped(area);
     if (jumped) {
       patch(this.chips);
       this.counters.clear();
@@ -116,10 +120,15 @@ export class Clients {
     }
   }
 
+  /** The clients that have a wire. If there is none, null stands for the next one. */
+  get ids() {
+    return this.slots.size > 0 ? [...this.slots.keys()] : [null];
+  }
+
   /** The point on the connection of a client. Slots are filled from the middle. */
   at(id, along = 0.06) {
     const index = this.slots.get(id)?.index ?? 0;
-    return this.diagram.at(along, 0.48 + 0.076 * (index % 2 ? (index + 1) / 2 : -index / 2));
+    return this.diagram.at(along, 0.5 + 0.076 * (index % 2 ? (index + 1) / 2 : -index / 2));
   }
 
   /** The clients, and their connections up to `along`. */
@@ -127,13 +136,14 @@ export class Clients {
     const { diagram } = this;
     const { isSmall, isNarrow } = diagram;
     if (this.slots.size === 0 || isSmall) {
-      const ids = [...this.slots.keys(), null];
-      const wires = ids.map((id) => wire(this.at(id), this.at(id, along), kind));
+      const wires = this.ids.map((id) => wire(this.at(id), this.at(id, along), kind));
       return [wires, drawClients(diagram)];
     }
-    const clients = [...this.slots.keys()].map((id) => [
+    const { width, height, rem } = diagram.area;
+    const radius = Math.min(0.8, (0.036 * (isNarrow ? width : height)) / rem);
+    const clients = this.ids.map((id) => [
       wire(this.at(id), this.at(id, along), kind),
-      dot(this.at(id), 0.8),
+      dot(this.at(id), radius),
       label(this.at(id), id % 1000),
     ]);
     const heading = isNarrow ? diagram.at(0.015, 0.5) : diagram.at(0.06, 0.03);

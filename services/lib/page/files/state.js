@@ -40,6 +40,8 @@ function node(raw) {
   const name = text(given.name, rest.join("/") || key);
   const service = text(given.service, `${system}-${name}`);
   const suffix = service.startsWith(`${system}-`) ? service.slice(system.length + 1) : service;
+  // Faults and traffic end with their process.
+  const { faults, traffic } = record(hasExited(given) ? null : given);
   return {
     key,
     system: text(given.system, system || "?"),
@@ -59,8 +61,8 @@ function node(raw) {
     started: typeof given.started === "number" ? given.started : null,
     is_textbook: given.is_textbook === true,
     faults_on: given.faults_on === true,
-    faults: record(given.faults),
-    traffic: record(given.traffic),
+    faults: record(faults),
+    traffic: record(traffic),
     view: given.view !== null && typeof given.view === "object" ? given.view : null,
     viewed: number(given.viewed),
   };
@@ -195,9 +197,15 @@ export const reachableNodes = (state, system) =>
 export const systems = (state) =>
   [...new Set([...state.nodes.values()].map((each) => each.system))].sort(byName);
 
+/** Whether the supervisor reports that a node's process is not running. */
+export const hasExited = (each) => !["", "running", "paused"].includes(text(each.process));
+
+/** Whether a node's last reports still describe it. */
+export const isReporting = (each) => each.health !== "unreachable" && !hasExited(each);
+
 /** The node's role, in its own system's terminology. */
 export function roleOf(each) {
-  const view = record(each.view);
+  const view = record(isReporting(each) ? each.view : null);
   if (text(view.role) !== "") return text(view.role);
   if (text(view.phase) !== "") return text(view.phase);
   return each.role.replace(`${each.system}-`, "");
@@ -211,8 +219,7 @@ export const conditionOf = (each) =>
     ["finished", "exited"],
   ]).get(each.process) ?? HEALTH[each.health];
 
-const claimsToLead = (each) =>
-  each.health !== "unreachable" && ["leader", "active"].includes(each.view?.role);
+const claimsToLead = (each) => isReporting(each) && ["leader", "active"].includes(each.view?.role);
 const termOf = ({ view }) => number(view.term ?? view.epoch);
 
 /**

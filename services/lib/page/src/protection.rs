@@ -10,9 +10,10 @@ use axum::{Router, middleware};
 
 use crate::json::reject;
 
-/// A page loads only its own files, and runs no inline scripts. The two hashes allow the import
-/// maps in the console's and the simulator's `index.html`.
+/// A page loads only its own files, and runs only the inline scripts in the console's and the
+/// simulator's `index.html`. If you change one, the browser logs the hash that it needs.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self' \
+                      'sha256-HG5Pfn4J0fe/r+uEUsewd9IKu6CUQjfOOOJeu91adow=' \
                       'sha256-g6pGE6TMyM/hc215FV9Ddr7+AdpPkbI6/KvuUhBnGgQ=' \
                       'sha256-+DFP5YAhzuTH/w6ZEM0B7iabrHt4tXRsr14ap1JyTec='; \
                       img-src 'self' data:; connect-src 'self'; form-action 'none'; \

@@ -80,7 +80,7 @@ export class Backdrop extends Diagram {
       box(this.at(SERVER, 0.005), this.at(0.995, 0.995), kind),
       clients.shapes(TASK, kind),
       this.taskShapes(view, large),
-      this.poolShapes(workers),
+      this.poolShapes(workers, isDown(server) ? "down" : "idle"),
     ];
     const chip = ({ id, at }) => ({
       key: id,
@@ -94,27 +94,27 @@ export class Backdrop extends Diagram {
 
   taskShapes(view, large) {
     const { clients } = this;
-    if (this.isSmall)
-      return [...clients.slots.keys(), null].map((id) =>
-        wire(clients.at(id, TASK), this.at(TAIL, 0.5)),
-      );
+    const { ids } = clients;
+    if (this.isSmall) return ids.map((id) => wire(clients.at(id, TASK), this.at(TAIL, 0.5)));
     const half = this.isNarrow ? 0.75 : 3.2;
-    const tasks = [...clients.slots.keys()].map((id) => {
+    const tasks = ids.map((id) => {
       const [at, responses] = [clients.at(id, TASK), record(view.clients)[id]];
       const isWaiting = large.some((each) => each.id === id);
       const idle = responses === 0 ? "silent" : responses ? `${count(responses)} done` : "closed";
       const exit = this.isNarrow ? at : shift(at, half, 0);
       return [
-        isWaiting && wire(exit, this.at(TAIL, 0.5)),
+        wire(exit, this.at(TAIL, 0.5), isWaiting ? "active" : null),
         box(shift(at, -half, -0.7), shift(at, half, 0.7), isWaiting ? "active" : "quiet"),
-        !this.isNarrow && label(at, isWaiting ? "awaits pool" : idle),
+        !this.isNarrow && label(at, isWaiting ? "awaits pool" : id === null ? "no task" : idle),
       ];
     });
-    const heading = this.isNarrow ? this.at(0.2, 0.5) : this.at(TASK, 0.04);
-    return [tasks, label(heading, "one task per connection", "title")];
+    const heading = this.isNarrow
+      ? label(this.at(0.37, 0.17), "one task each", "title")
+      : label(this.at(TASK, 0.04), "one task per connection", "title");
+    return [tasks, heading];
   }
 
-  poolShapes(workers) {
+  poolShapes(workers, otherwise) {
     const caption = this.at((TAIL + HEAD) / 2, this.isNarrow ? 0.78 : 0.65);
     const half = Math.min(
       2.6,
@@ -129,7 +129,7 @@ export class Backdrop extends Diagram {
         wire(this.at(HEAD, 0.5), at),
         box(shift(at, -half, -half), shift(at, half, half), id > 0 ? null : "quiet"),
         label(shift(at, 0, -half * 0.58), `${half > 2 ? "worker " : "w"}${index + 1}`, "title"),
-        half > 2 && label(shift(at, 0, 1.5), id > 0 ? "testing" : "idle"),
+        half > 2 && label(shift(at, 0, 1.5), id > 0 ? "testing" : otherwise),
       ]),
     ];
   }
