@@ -94,3 +94,5 @@ drawDiagrams();
 shareTheme();
 makeAccessible();
 trackProgress();
+// A lesson that the reader opens from this page then leads back to it.
+import(new URL("simulator/origin.js", location.href).href);

@@ -72,6 +72,11 @@ export function ask(system, query) {
   return response;
 }
 
+/** `scripts/site` has stored the previews, so that the list of lessons loads no model. */
+export const previewOf = async ({ system }) => (await download(`${system}-preview.json`)).json();
+
 export const pageOf = (system) => `${system}.html`;
 
 export const chapterOf = (system) => `../${system}.html`;
+
+export const BOOK = "../index.html";

@@ -28,6 +28,11 @@ pub fn drawing(system: &str) -> &'static [(&'static str, &'static str)] {
     PANELS.iter().find(|panel| panel.system == system).map_or(&[], |panel| panel.scripts)
 }
 
+/// Returns the Markdown of the chapter in a directory of `services`.
+pub fn chapter(directory: &str) -> Option<&'static str> {
+    CHAPTERS.iter().find(|(known, _)| *known == directory).map(|(_, text)| *text)
+}
+
 /// Returns the textbook versions of the systems that have one.
 pub fn textbooks() -> impl Iterator<Item = &'static Textbook> {
     TEXTBOOKS.iter().copied().flatten()
@@ -74,6 +79,12 @@ pub fn client_variables() -> impl Iterator<Item = &'static ClientVariables> {
     CLIENT_VARIABLES.iter().flatten()
 }
 
+macro_rules! chapter {
+    ($directory:expr) => {
+        ($directory, include_str!(concat!("../../", $directory, "/README.md")))
+    };
+}
+
 macro_rules! systems {
     ($($feature:literal => $system:path $(, then [$($topic:ident),+])?;)*) => {
         /// The names of all systems, including those that this build leaves out.
@@ -93,6 +104,10 @@ macro_rules! systems {
         static SIMULATIONS: &[Option<&Simulation>] = &[$(
             #[cfg(feature = $feature)] $system.simulation,
             $($(#[cfg(feature = "classics")] Some(&classics::$topic::SIMULATION),)+)?
+        )*];
+        static CHAPTERS: &[(&str, &str)] = &[$(
+            #[cfg(feature = $feature)] chapter!($feature),
+            $($(#[cfg(feature = "classics")] chapter!(concat!("classics/", stringify!($topic))),)+)?
         )*];
         static TEXTBOOKS: &[Option<&Textbook>] =
             &[$(#[cfg(feature = $feature)] $system.textbook,)*];

@@ -52,11 +52,18 @@ fn misordered_write_is_explained() {
 }
 
 #[test]
-fn inconsistent_cut_marks_the_receipt_that_causes_it() {
-    let simulation = &classics::snapshots::SIMULATION;
-    let script = simulation.all_lessons().last().unwrap().script();
-    let recording = simulation.record(&script, 0..1_000, || false).unwrap();
-    let marked = recording.violation.unwrap().marked;
-    let events: Vec<_> = marked.iter().map(|index| &recording.events[*index]).collect();
-    assert!(format!("{events:?}").contains("n2 receives $30"), "{events:?}");
+fn violation_lists_the_events_that_cause_it() {
+    for (simulation, lesson, cause) in [
+        (&classics::snapshots::SIMULATION, "challenge", "n2 receives $30"),
+        (&classics::snapshots::SIMULATION, "fifo", "n1 sends $30"),
+        (&classics::quorums::SIMULATION, "write-back", "c1 is asked to write 5"),
+        (&classics::quorums::SIMULATION, "write-back", "n1 stores 5"),
+        (&classics::paxos::SIMULATION, "challenge", "n1 accepts (1.1, X)"),
+    ] {
+        let lesson = simulation.all_lessons().find(|each| each.name == lesson).unwrap();
+        let recording = simulation.record(&lesson.runs()[0].script(), 0..1_000, || false).unwrap();
+        let causes = recording.violation.unwrap().causes;
+        let events: Vec<_> = causes.iter().map(|index| &recording.events[*index]).collect();
+        assert!(format!("{events:?}").contains(cause), "{cause} is not among {events:?}");
+    }
 }

@@ -1,7 +1,7 @@
-// The Lessons tab, which shows the simulator's table of contents.
+// The Lessons tab, which shows the simulator's path through the course.
 
 import { element, patch } from "/page/dom.js";
-import { contents } from "/simulator/contents.js";
+import { showContents } from "/simulator/contents.js";
 import { listSimulations } from "/simulator/source.js";
 
 const NOTE = "A console image has only its own systems' lessons. “ensemble simulate” has them all.";
@@ -18,6 +18,6 @@ export class LessonsView {
   async load(app) {
     const onRetry = (error) => patch(this.element, element("p.error", error.message));
     const simulations = await app.history.stream.retry(listSimulations, onRetry);
-    patch(this.element, contents(simulations), !app.state.supervised && element("p.soft", NOTE));
+    await showContents(this.element, simulations, !app.state.supervised && NOTE).catch(onRetry);
   }
 }

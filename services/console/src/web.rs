@@ -126,13 +126,24 @@ impl Console {
     }
 }
 
-/// The simulations of the catalog, each with its drawing.
+/// The simulations of the catalog, each with its drawing and its chapter.
 pub fn simulations() -> Vec<simulator_ui::Entry> {
     let entries = catalog::simulations().map(|simulation| simulator_ui::Entry {
         simulation,
         drawing: catalog::drawing(simulation.system),
+        chapter: chapter(simulation.directory),
     });
     entries.collect()
+}
+
+/// The chapter in a directory of `services`, as its row in the course's table describes it.
+fn chapter(directory: &str) -> Option<simulator_ui::Chapter> {
+    let link = format!("](../services/{directory}/README.md) | ");
+    let course = include_str!("../../../docs/course.md");
+    let (title, cells) =
+        course.lines().find_map(|row| row.strip_prefix("| [")?.split_once(&link))?;
+    let (teaches, _) = cells.split_once(" |")?;
+    Some(simulator_ui::Chapter { title, teaches, text: catalog::chapter(directory)? })
 }
 
 /// Returns all routes. The page's files and the login routes don't need a token.

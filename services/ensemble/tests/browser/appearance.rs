@@ -49,9 +49,17 @@ pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
         let schemes: &[&str] = if width != 1400 { &["light"] } else { &["light", "dark"] };
         for scheme in schemes {
             set_scheme(page, scheme);
-            for view in
-                ["overview", "overlay", "raft", "chord", "traces", "guarantees", "trace", "panel"]
-            {
+            for view in [
+                "overview",
+                "overlay",
+                "raft",
+                "chord",
+                "traces",
+                "guarantees",
+                "lessons",
+                "trace",
+                "panel",
+            ] {
                 // systems.rs checks the page of every system on the smaller screens.
                 if width != 3840 && COMMANDS.iter().any(|(system, ..)| *system == view) {
                     continue;
@@ -136,6 +144,10 @@ fn visit(page: &Page, view: &str) {
             page.click("#node-details");
             page.run("document.querySelector('[data-fault=partition]').open = true;", &[]);
             page.expect("#fault-direction");
+        }
+        "lessons" => {
+            page.visit(view);
+            page.expect(".topic-picture [data-node]");
         }
         "chord" => {
             page.visit("chord");

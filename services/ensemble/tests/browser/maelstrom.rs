@@ -37,7 +37,7 @@ pub(crate) fn test(page: &mut Page) {
     page.expect_text("footer", "To reproduce");
     page.click("#run-page");
     page.expect_text("#end[data-violated]", "is missing");
-    page.expect_text("#recent[data-marked]", "receives read_ok");
+    page.expect_text("#recent:has([data-marked])", "receives read_ok");
     jump_to_fault_and_violation(page);
     step_with_logs_and_states(page);
     hide_heartbeats(page);

@@ -43,15 +43,16 @@ pub(crate) fn smoke_test(page: &mut Page) {
     }
 }
 
-/// A lesson is one click from the first page and one click back, and a tab lists all the others.
+/// A tab has a card for each topic, and a lesson leads back to the page that it was opened from.
 fn find_the_lessons(page: &Page) {
     page.click("#course");
     page.expect_text("#chapter-title", "1 of ");
     page.click("#home");
+    page.expect("#course");
     page.visit("lessons");
-    page.expect(".contents");
-    let all = catalog::simulations().map(|topic| topic.lessons.len() + topic.exercises.len());
-    assert_eq!(page.count(".contents li a"), all.sum::<usize>() as u64);
+    student::follow_the_path(page);
+    page.expect("#tabs [aria-current][href$=lessons]");
+    page.click("[data-topic=paxos] summary");
     page.click(".contents a[href$=exercise-after-a-majority]");
     page.expect_text("#chapter-title", "After a majority");
     page.click("#chapter-play");

@@ -149,18 +149,11 @@ fn read_the_book(page: &Page, root: &str) {
     page.expect_text("#mdbook-searchresults", "Mutual exclusion");
 }
 
-/// The first page links to every lesson, and a lesson links to its chapter.
+/// The first page links to the list of lessons.
 fn find_every_lesson(page: &Page, root: &str) {
     page.go_to(root);
-    for simulation in catalog::simulations() {
-        for (name, _) in simulation.lessons {
-            let address = format!("simulate/{}.html#lesson={name}", simulation.system);
-            assert_eq!(page.count(&format!(".lessons a[href='{address}']")), 1, "{address}");
-        }
-    }
-    page.click(".lessons a[href^='simulate/snapshots.html']");
-    page.click("#book a");
-    page.expect_text("main h1", "Global snapshots");
+    page.click(".all-lessons");
+    student::follow_the_path(page);
 }
 
 fn keep_answers_hidden(page: &Page, root: &str) {

@@ -1,5 +1,7 @@
 //! Tests how students and teachers use lessons, both with a server and on the static site.
 
+use serde_json::json;
+
 use crate::page::{Page, keys};
 
 /// The address of the simulator's page for a system.
@@ -18,6 +20,36 @@ pub(crate) fn test(page: &Page, page_of: PageOf) {
     share_a_lesson(page, &raft);
 }
 
+/// Starts on the list of lessons, finishes a folded lesson, reads its chapter, and comes back.
+pub(crate) fn follow_the_path(page: &Page) {
+    for topic in catalog::simulations() {
+        let card = format!("[data-topic={}]", topic.system);
+        page.expect(&format!("{card} .topic-teaches"));
+        page.run("document.querySelector(arguments[0]).scrollIntoView();", &[json!(card)]);
+        page.expect(&format!("{card} [data-node]"));
+    }
+    let all = catalog::simulations().map(|topic| topic.lessons.len() + topic.exercises.len());
+    let listed = page.run("return document.querySelectorAll('.contents li a').length;", &[]);
+    assert_eq!(listed, all.sum::<usize>());
+    let addition = "[data-topic=raft] a[href$=pre-vote]";
+    page.expect_gone(addition);
+    page.click("[data-topic=raft] summary");
+    page.click(addition);
+    page.expect_text("#chapter-title", "1 of ");
+    page.press(&keys::PAGE_DOWN.repeat(3));
+    page.expect_text("#version", "Textbook with pre_vote");
+    page.expect_gone("[data-loading]");
+    page.press(keys::END);
+    page.expect_text("#lesson", "pre-vote ✓");
+    page.click("#book a");
+    page.expect("main a[href*='#lesson=']");
+    page.post("/back", &json!({}));
+    page.expect("body[data-event]");
+    page.click("#home");
+    page.expect(&format!("{addition}[data-finished]"));
+    page.run("localStorage.removeItem('ensemble.done');", &[]);
+}
+
 pub(crate) fn open(page: &Page, url: &str, fragment: &str) {
     page.go_to(&format!("{url}#{fragment}"));
     page.expect("body[data-event]:not([data-loading]), #error:not([hidden])");
@@ -31,7 +63,12 @@ pub(crate) fn act(page: &Page, node: &str, action: &str, sentence: &str) {
 
 fn see_only_what_is_introduced(page: &Page, raft: &str) {
     open(page, raft, "lesson=replicated-log");
-    page.expect_text("#book", "Read ");
+    let is_large = "const { fontSize } = getComputedStyle(document.getElementById('chapter-text'));
+                    return parseFloat(fontSize) > innerHeight / 35 === arguments[0];";
+    for is_on in [true, false] {
+        page.click("#large-text");
+        page.wait_until("the text changes its size", is_large, &[json!(is_on)]);
+    }
     for part in ["#details", "#diagram", "#legend", "#invariants", "#recent", "#export", "footer"] {
         page.expect_gone(part);
     }
@@ -81,7 +118,7 @@ fn go_through_a_pair(page: &Page, raft: &str) {
     page.expect_text("#version", "Textbook with pre_vote");
     page.expect_gone("[data-loading]");
     page.press(&keys::PAGE_DOWN.repeat(2));
-    page.expect_text("#chapter-play", "Next lesson");
+    page.expect_text("#chapter-play", "Next addition");
     page.reload();
     page.expect_text("#lesson", "pre-vote ✓");
 }

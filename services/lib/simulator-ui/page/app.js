@@ -12,10 +12,6 @@ import { Player } from "./player.js";
 import { Run } from "./run.js";
 import { describeVersion, readSetup } from "./setup.js";
 import { byId, set, setText } from "/page/dom.js";
-import { byName } from "/page/values.js";
-
-/** Maps a node's status to the health that it is drawn with. */
-const HEALTH_OF_STATUS = { up: "serving", paused: "not_serving", down: "unreachable" };
 
 export class App {
   /** `exports` is the system's stage.js module. `onMove(isNewRun)` is called after each change. */
@@ -29,13 +25,12 @@ export class App {
     /** After an action has changed a lesson's run: the `lesson`, and the `chapter` to return to. */
     this.detour = null;
     this.runNumber = 0;
-    this.nodes = new Map();
     this.isDue = false;
     this.actions = Promise.resolve();
     setText(byId("title"), simulation.title);
     document.title = `${simulation.title} · Ensemble simulator`;
     this.player = new Player(() => this.draw(), showError);
-    this.drawing = new Picture(this, byId("stage-frame"), module);
+    this.drawing = new Picture(this, byId("stage-frame"), module, "picture");
     this.details = new module.Details(this);
     byId("details").append(this.details.element);
     this.diagram = new module.Diagram(this, byId("diagram"));
@@ -213,42 +208,14 @@ export class App {
   }
 
   /**
-   * What is drawn: the run, its `setup` and its `latency`; the `index` of the present `event`, and
-   * the `time`; the `nodes`, `messages`, `timers` and `partitions` at that time; the `selection`;
-   * the `narrated` event, which is the last one that is not routine; and whether the page
-   * `shows(part)`.
-   * drawing.js adds its layout. A node also has the fields of a live one, `key`, `health` and
-   * `view`, and is the same object while it does not change.
+   * What is drawn: the picture's moment (see drawing.js); the `selection`; the `narrated` event,
+   * which is the last one that is not routine; and whether the page `shows(part)`.
    */
   describeScene() {
-    const { run, index, time } = this.player;
-    const moment = run.at(index);
-    const nodes = [...moment.statuses].map(([name, status]) => {
-      const [state, known] = [moment.states.get(name) ?? null, this.nodes.get(name)];
-      if (known?.state === state && known.status === status) return known;
-      const live = {
-        key: `${this.simulation.system}/${name}`,
-        health: HEALTH_OF_STATUS[status],
-        view: state,
-      };
-      this.nodes.set(name, { name, status, state, ...live });
-      return this.nodes.get(name);
-    });
     return {
-      run,
+      ...this.drawing.describe(this.player, this.setup),
       runNumber: this.runNumber,
-      setup: this.setup,
-      latency: Number(this.setup.latency) * 1000,
-      index,
-      time,
-      event: run.events[index],
       narrated: narrated(this),
-      nodes: nodes.sort((a, b) => byName(a.name, b.name)),
-      messages: [...moment.messages.values()].filter(
-        (message) => !message.isHidden && (!message.dropped || time < message.arrives),
-      ),
-      timers: [...moment.timers.values()],
-      partitions: moment.partitions,
       selection: this.selection,
       shows: (part) => this.parts.shows(part),
     };

@@ -79,6 +79,7 @@ export class Controls {
       n: () => app.select({ node: after(names, app.selection?.nodes?.[0]) }),
       m: () => ids.length > 0 && app.select({ message: after(ids, app.selection?.message) }),
       c: () => app.select({ code: true }),
+      t: () => byId("large-text").click(),
       f: toggleFullScreen,
       "?": () => byId("keys").showModal(),
       Escape: () => app.select(null),

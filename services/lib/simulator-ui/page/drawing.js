@@ -4,19 +4,22 @@
 import { progressOf } from "./run.js";
 import { unit } from "/page/dom.js";
 import { Drawing } from "/page/drawing.js";
-import { clamp } from "/page/values.js";
+import { byName, clamp } from "/page/values.js";
 
 /** The picture is magnified in a frame larger than this, in rem. */
 const ROOMY = { width: 46, height: 24 };
+/** Maps a node's status to the health that it is drawn with. */
+const HEALTH_OF_STATUS = { up: "serving", paused: "not_serving", down: "unreachable" };
 
 export class Picture {
-  constructor(app, frame, module) {
+  constructor(app, frame, module, id = null) {
     this.app = app;
+    this.nodes = new Map();
     const owner = {
       choose: (node, isAdded) => app.select({ node }, isAdded),
       chooseMessage: (message) => app.select({ message }),
     };
-    this.drawing = new Drawing(module, owner, { id: "picture", label: "Nodes", hasKeys: false });
+    this.drawing = new Drawing(module, owner, { id, label: "Nodes", hasKeys: false });
     const { picture } = this.drawing.stage;
     picture.addEventListener("click", (event) => {
       if (event.target === picture) app.select(null);
@@ -29,6 +32,41 @@ export class Picture {
       if (contentRect.width > 0) this.size = contentRect;
       app.draw();
     }).observe(frame);
+  }
+
+  /**
+   * One moment of a run: its `setup` and its `latency`; the `index` of the present `event`, and the
+   * `time`; and the `nodes`, `messages`, `timers` and `partitions` at that time. A node also has
+   * the fields of a live one, `key`, `health` and `view`, and is the same object while it does not
+   * change.
+   */
+  describe({ run, index, time }, setup) {
+    const moment = run.at(index);
+    const nodes = [...moment.statuses].map(([name, status]) => {
+      const [state, known] = [moment.states.get(name) ?? null, this.nodes.get(name)];
+      if (known?.state === state && known.status === status) return known;
+      const live = {
+        key: `${this.app.simulation.system}/${name}`,
+        health: HEALTH_OF_STATUS[status],
+        view: state,
+      };
+      this.nodes.set(name, { name, status, state, ...live });
+      return this.nodes.get(name);
+    });
+    return {
+      run,
+      setup,
+      latency: Number(setup.latency) * 1000,
+      index,
+      time,
+      event: run.events[index],
+      nodes: nodes.sort((a, b) => byName(a.name, b.name)),
+      messages: [...moment.messages.values()].filter(
+        (message) => !message.isHidden && (!message.dropped || time < message.arrives),
+      ),
+      timers: [...moment.timers.values()],
+      partitions: moment.partitions,
+    };
   }
 
   /** Places the nodes, and adds `places`, `radius` and `area` to the scene. */

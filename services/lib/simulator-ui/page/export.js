@@ -1,7 +1,7 @@
 // Exports a run as a single HTML file that replays it without a server. The file contains the page,
 // its modules and the events.
 
-import { saveFile } from "/page/dom.js";
+import { loadStyle, saveFile } from "/page/dom.js";
 
 const IMPORT = /(from\s+)"([./][^"]+)"/g;
 /**
@@ -10,9 +10,17 @@ const IMPORT = /(from\s+)"([./][^"]+)"/g;
 const EXTRA_EVENTS = 300;
 
 /** The paths to a simulation's drawing module and to its style sheet, if it has one. */
-export function drawingOf({ system, drawing }) {
+function drawingOf({ system, drawing }) {
   const path = (name) => (drawing.includes(name) ? `/drawing/${system}/${name}` : null);
   return { script: path("stage.js") ?? "/simulator/plain.js", style: path("stage.css") };
+}
+
+/** Loads a simulation's drawing, and returns its module. */
+export async function loadDrawing(simulation) {
+  const { script, style } = drawingOf(simulation);
+  const styled = style && loadStyle(import.meta.resolve(style));
+  const [module] = await Promise.all([import(script), styled]);
+  return module;
 }
 
 async function download(path) {

@@ -14,6 +14,12 @@ const beginsSolution = (chapter) => chapter.narration[0]?.startsWith("Solution:"
 /** Whether a lesson is a question that is followed by its solution. */
 export const isExercise = (lesson) => lesson.runs.flat().some(beginsSolution);
 
+/** A simulation's lessons by kind. The course's path skips the additions and the exercises. */
+export function groupsOf({ lessons, exercises }) {
+  const kindOf = ({ title }) => (title.startsWith("Addition:") ? "addition" : "lesson");
+  return { lesson: [], addition: [], ...Object.groupBy(lessons, kindOf), exercise: exercises };
+}
+
 /**
  * Splits one of a lesson's runs into chapters. `start` is the index of the event before a chapter,
  * and `end` is the index of its last event. Commands without narration play as part of the previous

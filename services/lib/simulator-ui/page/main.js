@@ -8,15 +8,16 @@
 // - `at` is the event to show, and `play` starts the run.
 
 import { App, showError } from "./app.js";
-import { contents, titleOf } from "./contents.js";
+import { showContents } from "./contents.js";
 import { editorDialog } from "./editor.js";
-import { drawingOf, exportRun } from "./export.js";
-import { asAttempt, chaptersOf, withoutSolution } from "./lesson.js";
-import { finish } from "./progress.js";
+import { exportRun, loadDrawing } from "./export.js";
+import { asAttempt, chaptersOf, groupsOf, withoutSolution } from "./lesson.js";
+import { recallOrigin } from "./origin.js";
+import { finish, finished } from "./progress.js";
 import { Run } from "./run.js";
 import { setupDialog } from "./setup.js";
-import { ask, chapterOf, listSimulations, pageOf } from "./source.js";
-import { byId, element, loadStyle, patch, reduced, set, setText } from "/page/dom.js";
+import { BOOK, ask, chapterOf, listSimulations, pageOf } from "./source.js";
+import { byId, element, patch, reduced, set, setText } from "/page/dom.js";
 import { onLocked } from "/page/http.js";
 import { clamp } from "/page/values.js";
 
@@ -63,10 +64,9 @@ class Page {
   }
 
   linkToBook() {
-    const { system, directory } = this.simulation;
-    const href = chapterOf(system);
-    const link = element("a", { href, target: "_top" }, "Read the chapter");
-    patch(byId("book"), href ? link : `Read more in services/${directory}/README.md`);
+    const { system, chapter } = this.simulation;
+    const link = { href: chapterOf(system), target: "_top" };
+    patch(byId("book"), chapter && element("a", link, `Read the chapter “${chapter.title}”`));
   }
 
   async returnToLesson() {
@@ -76,15 +76,22 @@ class Page {
   }
 
   listLessons() {
-    const { system, lessons, exercises, bugs } = this.simulation;
-    const lesson = (entry, at) =>
-      element("option", { value: `lesson=${entry.name}` }, `${at + 1}. ${titleOf(system, entry)}`);
+    const { system, bugs } = this.simulation;
+    const { lesson: lessons, addition, exercise } = groupsOf(this.simulation);
+    const done = finished();
+    const option = ({ name, title }, at) => {
+      const mark = done.has(`${system}/${name}`) ? " ✓" : "";
+      return element("option", { value: `lesson=${name}` }, `${at + 1}. ${title}${mark}`);
+    };
+    const group = (label, entries) =>
+      entries.length > 0 && element("optgroup", { label }, entries.map(option));
     const bug = (entry) => element("option", { value: `bug=${entry.name}` }, `Bug: ${entry.about}`);
     patch(
       byId("lesson"),
       element("option", { value: "run=setup" }, "Your own run"),
-      element("optgroup", { label: "Lessons" }, lessons.map(lesson)),
-      exercises.length > 0 && element("optgroup", { label: "Exercises" }, exercises.map(lesson)),
+      group("Lessons", lessons),
+      group("Additions", addition),
+      group("Exercises", exercise),
       element("optgroup", { label: "See an injected bug fail" }, bugs.map(bug)),
     );
     const name = this.app.lesson?.name;
@@ -118,10 +125,11 @@ class Page {
 
   /** One of the simulation's lessons or exercises, with its address and the link to the next one. */
   findLesson(name) {
-    const kind = name.startsWith("exercise-") ? "exercise" : "lesson";
-    const lessons = this.simulation[`${kind}s`];
-    const at = lessons.findIndex((lesson) => lesson.name === name);
-    if (at < 0) throw new Error(`There is no ${kind} named “${name}”. Choose one from the list.`);
+    const isWanted = (lesson) => lesson.name === name;
+    const groups = Object.entries(groupsOf(this.simulation));
+    const [kind, lessons] = groups.find(([, group]) => group.some(isWanted)) ?? [];
+    if (!kind) throw new Error(`There is no lesson named “${name}”. Choose one from the list.`);
+    const at = lessons.findIndex(isWanted);
     const { system, title, lessons: [first] = [] } = this.following ?? {};
     const elsewhere = first ? `${pageOf(system)}#lesson=${first.name}` : "./";
     const label = first ? `Next: ${title}` : "All lessons";
@@ -248,8 +256,16 @@ async function start() {
   set(document.body, { "data-embedded": window.top !== window });
   const simulations = await listSimulations();
   const name = location.pathname.split("/").at(-1).replace(".html", "");
-  if (name === "" || name === "index")
-    return patch(set(document.body, { class: null }), element("main", contents(simulations)));
+  if (name === "" || name === "index") {
+    const path = element("div");
+    const home = BOOK && element("nav.contents", element("a", { href: BOOK }, "← Ensemble"));
+    set(document.body, { class: null })
+      .querySelector("main")
+      .replaceChildren(home ?? "", path);
+    for (const part of document.querySelectorAll("header, footer, dialog")) part.remove();
+    return showContents(path, simulations);
+  }
+  byId("home").href = recallOrigin().page ?? "./";
   const at = simulations.findIndex((simulation) => simulation.system === name);
   byId("system").append(
     element("option", { value: "./" }, "All lessons"),
@@ -260,10 +276,7 @@ async function start() {
   byId("system").selectedIndex = at < 0 ? -1 : at + 1;
   byId("system").onchange = ({ target }) => location.assign(target.value);
   if (at < 0) throw new Error("This system isn't in the simulator. Choose one from the list.");
-  const { script, style } = drawingOf(simulations[at]);
-  const styled = style && loadStyle(import.meta.resolve(style));
-  const [drawing] = await Promise.all([import(script), styled]);
-  return new Page(simulations[at], drawing, simulations[at + 1]);
+  return new Page(simulations[at], await loadDrawing(simulations[at]), simulations[at + 1]);
 }
 
 start().catch(showError);

@@ -102,9 +102,12 @@ export class Narration {
       "data-violated": violation !== null,
       hidden: !violation && (!player.isAtEnd || isNarrated),
     });
-    const listed = violation?.marked.length > 0 ? violation.marked : earlier;
-    set(byId("recent"), { "data-marked": violation !== null });
-    const row = (index) => memo(index, [run], () => this.drawEvent(run.events[index], index));
+    const causes = violation?.causes ?? violation?.marked ?? [];
+    const listed = causes.length > 0 ? causes : earlier;
+    const row = (index) => {
+      const isMarked = violation !== null && run.marked.has(index);
+      return memo(index, [run, isMarked], () => this.drawEvent(run.events[index], index, isMarked));
+    };
     patch(byId("recent"), listed.map(row));
     const summary = byId("invariants").firstElementChild;
     set(summary, { "data-state": violation ? "failed" : "passed" });
@@ -113,10 +116,10 @@ export class Narration {
     this.updateChapter();
   }
 
-  drawEvent({ at, text, bug }, index) {
+  drawEvent({ at, text, bug }, index, isMarked) {
     const button = element(
       "button",
-      { onclick: () => this.app.player.seek(index) },
+      { "data-marked": isMarked, onclick: () => this.app.player.seek(index) },
       element("time", milliseconds(at)),
       element("span", bug ? `${text}. Bug: ${bug}.` : `${text}.`),
     );

@@ -9,8 +9,14 @@ export const listSimulations = () => fetchJson("/simulations");
 /** The response to a query: see `services/lib/simulator/src/query.rs`. */
 export const ask = (system, query) => postJson(`/simulations/${system}`, query);
 
+/** The events for the picture on a topic's card. */
+export const previewOf = ({ system, preview }) => ask(system, preview);
+
 /** The URL of a system's page, relative to any other system's page. */
 export const pageOf = (system) => system;
 
-/** The URL of a system's chapter, or null if there is no book. Only the site has one. */
-export const chapterOf = (_system) => null;
+/** The URL of a system's chapter. */
+export const chapterOf = (system) => import.meta.resolve(`../chapter/${system}`);
+
+/** The URL of the book's first page, or null if there is no book. Only the site has one. */
+export const BOOK = null;

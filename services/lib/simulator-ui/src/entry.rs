@@ -3,7 +3,9 @@
 use page::Files;
 use simulator::Simulation;
 
-/// A simulation with its drawing.
+use crate::chapter::Chapter;
+
+/// A simulation with its drawing and its chapter.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
     /// The algorithm, with its parameters, bugs and lessons.
@@ -11,6 +13,8 @@ pub struct Entry {
     /// The module `stage.js`, the modules that it imports, and the style sheet `stage.css`. All are
     /// optional: by default, the page draws the nodes on a circle with some fields of their states.
     pub drawing: Files,
+    /// Its chapter, if it is a topic of the course.
+    pub chapter: Option<Chapter>,
 }
 
 impl Entry {

@@ -11,12 +11,14 @@
 //! | file | content |
 //! |---|---|
 //! | `entry` | a simulation with its drawing |
+//! | `chapter` | a topic's chapter as a web page |
 //! | `command` | the arguments; prints a run, runs random tests, or serves the page |
 //! | `program` | the `main` of a project with one simulation |
 //! | `recording` | the page as one file, for a recorded run of real processes |
 //! | `web` | the HTTP interface, with its limits |
 //! | `../page` | the page: `main.js` starts it, and `plain.js` is the default drawing |
 
+mod chapter;
 mod command;
 mod entry;
 mod program;
@@ -25,6 +27,7 @@ mod web;
 
 pub use page::files;
 
+pub use self::chapter::Chapter;
 pub use self::command::{Arguments, SCRIPT_HELP, run};
 pub use self::entry::Entry;
 pub use self::program::{main, main_with_drawing};

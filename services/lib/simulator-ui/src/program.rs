@@ -21,7 +21,8 @@ pub fn main(simulation: &'static Simulation) -> ExitCode {
 pub fn main_with_drawing(simulation: &'static Simulation, drawing: Files) -> ExitCode {
     let arguments = parse(simulation.system, std::env::args_os().collect());
     let arguments = arguments.unwrap_or_else(|error| error.exit());
-    run_to_end(Entry { simulation, drawing }, &arguments).unwrap_or_else(|error| {
+    let entry = Entry { simulation, drawing, chapter: None };
+    run_to_end(entry, &arguments).unwrap_or_else(|error| {
         eprintln!("{}: {error:#}", simulation.system);
         ExitCode::FAILURE
     })

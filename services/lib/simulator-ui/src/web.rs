@@ -8,15 +8,16 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
 use page::{Files, Json, json_response, reject};
-use serde_json::Value;
-use simulator::Query;
+use serde_json::{Value, json};
+use simulator::{Query, Simulation};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::chapter::{self, Chapter};
 use crate::entry::Entry;
 
 /// How many scripts run at once. Each occupies a core.
@@ -26,11 +27,15 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one script may run.
 const COMPUTING_TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_LIMIT: usize = 1 << 20;
+/// Among this many events, the page chooses the moment to draw on a topic's card.
+const PREVIEW_EVENTS: usize = 40;
 
 pub(crate) const FILES: Files = page::files![
     "page":
     "app.js",
+    "chapter.html",
     "code.js",
+    "contents.css",
     "contents.js",
     "controls.js",
     "diagram.js",
@@ -42,9 +47,11 @@ pub(crate) const FILES: Files = page::files![
     "lesson.js",
     "main.js",
     "narration.js",
+    "origin.js",
     "parts.js",
     "plain.js",
     "player.js",
+    "preview.js",
     "progress.js",
     "recording-page.js",
     "recording.css",
@@ -68,15 +75,15 @@ pub fn routes(entries: &[Entry]) -> Router {
     page_files(entries).merge(api(entries)).route("/", start).route("/simulate/", list)
 }
 
-/// The page at `/simulate/SYSTEM`, its files, and those of the drawings. They need no login.
+/// The page at `/simulate/SYSTEM`, its files, the drawings and the chapters. They need no login.
 /// The page links to `/` and to a list of all lessons at `/simulate/`, which the caller serves.
 pub fn page_files<S: Clone + Send + Sync + 'static>(entries: &[Entry]) -> Router<S> {
     let index = get(async || page::file(FILES, "index.html"));
     let mut routes = page::directory("/simulator", FILES).route("/simulate/{system}", index);
-    for Entry { simulation, drawing } in entries {
+    for Entry { simulation, drawing, .. } in entries {
         routes = routes.merge(page::directory(&format!("/drawing/{}", simulation.system), drawing));
     }
-    routes
+    routes.route("/chapter/{system}", get(read_chapter).with_state(entries.into()))
 }
 
 /// The page's API. These routes use CPU time, so a server with a login must protect them.
@@ -109,14 +116,33 @@ pub fn link_to_violation(server: SocketAddr, system: &str, script: &str) -> Stri
     link(server, system, Some(("run", script))) + "&at=end"
 }
 
+/// `GET /chapter/SYSTEM`: a topic's chapter.
+async fn read_chapter(State(entries): State<Arc<[Entry]>>, Path(system): Path<String>) -> Response {
+    match Entry::find(&entries, &system).and_then(|entry| chapter::page(entry, &entries)) {
+        Some(page) => Html(page).into_response(),
+        None => reject(StatusCode::NOT_FOUND, "there is no such chapter"),
+    }
+}
+
 /// `GET /simulations`: the algorithms with their parameters, bugs, lessons and drawings.
 async fn list(State(server): State<Arc<Server>>) -> Response {
-    let describe = |Entry { simulation, drawing }: &Entry| {
+    let describe = |Entry { simulation, drawing, chapter }: &Entry| {
         let mut description = simulation.describe();
         description["drawing"] = drawing.iter().map(|(name, _)| *name).collect();
+        description["preview"] = preview(simulation);
+        if let Some(Chapter { title, teaches, .. }) = chapter {
+            description["chapter"] = json!({ "title": title, "teaches": teaches });
+        }
         description
     };
     json_response(&server.entries.iter().map(describe).collect::<Value>())
+}
+
+/// The [`Query`] for the picture on a topic's card: the beginning of its first lesson.
+fn preview(simulation: &Simulation) -> Value {
+    let lesson = simulation.all_lessons().next();
+    let script = lesson.map_or_else(|| "setup".to_owned(), |lesson| lesson.runs()[0].script());
+    json!({ "script": script, "from": 0, "to": PREVIEW_EVENTS })
 }
 
 /// `POST /simulations/SYSTEM`: the response to a [`Query`].

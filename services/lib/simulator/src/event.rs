@@ -37,8 +37,10 @@ pub struct ViolationReport {
     pub reason: String,
     /// The assumption that the run has broken, if that explains the violation.
     pub assumption: Option<String>,
-    /// The indexes of the events that have led to it.
+    /// The indexes of the events that lead directly to it, which the page highlights.
     pub marked: Vec<usize>,
+    /// The indexes of all events that explain it, including the marked ones.
+    pub causes: Vec<usize>,
 }
 
 /// A step of a node, an action of the user, a fault, or the loss of a message.

@@ -1,6 +1,6 @@
 //! Turns the simulator's journal into events, and tracks which event caused which.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -24,9 +24,11 @@ const STEPS_LIMIT: u64 = 1_000_000;
 const BYTES_LIMIT: usize = 16 << 20;
 /// A timer that fires this soon only continues the step that has armed it.
 const CONTINUATION_TIME: Duration = Duration::from_millis(5);
-/// How many causes of an event are marked, and how many steps in which the bug has struck.
-const CAUSES_LIMIT: usize = 4;
+/// How much of the chain of messages to an event is marked, and how many steps with the bug.
+const CHAIN_LIMIT: usize = 4;
 const BUG_STEPS_LIMIT: usize = 3;
+/// How many steps and how many actions are listed as causes, besides the marked events.
+const CAUSES_LIMIT: usize = 24;
 
 type Journal<M> = Vec<(Duration, Change<<M as Model>::Protocol>)>;
 
@@ -88,6 +90,8 @@ struct Outline {
     has_bug: bool,
     /// The event that has sent its message, or that it continues.
     cause: Option<usize>,
+    /// The previous step of its node, which has left the state that it starts from.
+    previous: Option<usize>,
 }
 
 pub(crate) struct Recorder<M: Model> {
@@ -105,6 +109,8 @@ pub(crate) struct Recorder<M: Model> {
     continuations: LiteMap<(NodeId, Timer<M>), usize>,
     /// The last step of each node that was not routine. A sync of its disk continues that step.
     last_steps: LiteMap<NodeId, usize>,
+    /// The last step of each node that has an event, routine or not.
+    last_events: LiteMap<NodeId, usize>,
     /// The effects that the next crash prevents.
     prevented: Vec<Effect<M::Protocol>>,
     /// The event of each step, by its number.
@@ -134,6 +140,7 @@ impl<M: Model> Recorder<M> {
             messages: BTreeMap::new(),
             continuations: LiteMap::new(),
             last_steps: LiteMap::new(),
+            last_events: LiteMap::new(),
             prevented: Vec::new(),
             step_events: Vec::new(),
             is_skipping: false,
@@ -321,7 +328,8 @@ impl<M: Model> Recorder<M> {
         let is_step = node.is_some();
         let has_bug = bug.is_some();
         let is_routine = is_routine && !has_bug;
-        self.outlines.push(Outline { is_step, is_routine, has_bug, cause });
+        let previous = node.and_then(|node| self.last_events.insert(node, index));
+        self.outlines.push(Outline { is_step, is_routine, has_bug, cause, previous });
         if index < self.wanted.start {
             return;
         }
@@ -349,12 +357,12 @@ impl<M: Model> Recorder<M> {
         self.events.push(event);
     }
 
-    /// The events that have led to these: the chain of messages to each, the last steps in which
-    /// the bug has struck, and the faults and actions since then.
-    pub(crate) fn causes_of(&self, events: &[usize]) -> Vec<usize> {
+    /// The events that lead directly to these: the chain of messages to each, the last steps in
+    /// which the bug has struck, and the faults and actions since then.
+    pub(crate) fn marked_for(&self, events: &[usize]) -> Vec<usize> {
         let chain = |event: &usize| {
             std::iter::successors(Some(*event), |index| self.outlines.get(*index)?.cause)
-                .take(CAUSES_LIMIT)
+                .take(CHAIN_LIMIT)
         };
         let bugs = (0..self.len()).rev().filter(|event| self.outlines[*event].has_bug);
         let mut marked: BTreeSet<_> = events.iter().flat_map(chain).collect();
@@ -367,6 +375,35 @@ impl<M: Model> Recorder<M> {
                 .is_some_and(|outline| !outline.is_routine || events.contains(event))
         });
         marked.into_iter().collect()
+    }
+
+    /// The marked events, the last requests and faults, and the nearest steps that happened before
+    /// the marked ones, in Lamport's sense. A chain of messages alone would miss whatever reaches a
+    /// step through its node's state, such as a stored write or the first reply of a quorum.
+    pub(crate) fn causes_of(&self, marked: &[usize]) -> Vec<usize> {
+        // An invariant sees all nodes, so a step that no message connects to it may matter too.
+        let last_events: Vec<_> = self.last_events.values().copied().collect();
+        let mut seen = BTreeSet::new();
+        let mut steps = Vec::new();
+        for ends in [marked, &last_events] {
+            let mut queue: VecDeque<_> = ends.iter().rev().copied().collect();
+            while let Some(event) = queue.pop_front().filter(|_| steps.len() < CAUSES_LIMIT) {
+                // A skipped step refers to the next event, which may not exist.
+                if self.len() <= event || !seen.insert(event) {
+                    continue;
+                }
+                let Outline { is_step, is_routine, cause, previous, .. } = self.outlines[event];
+                if is_step && !is_routine && marked.binary_search(&event).is_err() {
+                    steps.push(event);
+                }
+                queue.extend(cause.into_iter().chain(previous));
+            }
+        }
+        let is_action =
+            |event: &usize| !self.outlines[*event].is_step && !self.outlines[*event].is_routine;
+        let actions = (0..self.len()).rev().filter(is_action).take(CAUSES_LIMIT);
+        let causes: BTreeSet<_> = marked.iter().copied().chain(steps).chain(actions).collect();
+        causes.into_iter().collect()
     }
 }
 

@@ -22,8 +22,6 @@ use crate::words::list;
 
 /// After the first counterexample of a bug, this many more seeds are tried for an earlier one.
 const MORE_SEEDS: u64 = 100;
-/// A counterexample with at most this many actions lists them all.
-const SHORT_SCRIPT_ACTIONS: usize = 12;
 
 /// One model: `pub static SIMULATION: Simulation = Simulation::of::<TheModel>();`.
 pub struct Simulation {
@@ -353,14 +351,8 @@ impl Simulation {
         let recording = self.record_extent(&counterexample.script, Extent::Script);
         if let Ok(Recording { events, violation: Some(report), .. }) = recording {
             ensure!(report.invariant == counterexample.invariant, "the model is not deterministic");
-            // A short script needs each of its actions, also those before the first marked event.
-            let is_short = plan.actions.len() <= SHORT_SCRIPT_ACTIONS;
-            for (index, event) in events.iter().enumerate() {
-                let is_action = event.node.is_none() && !event.is_routine;
-                if report.marked.contains(&index) || (is_short && is_action) {
-                    counterexample.events.push((event.time(), event.sentence()));
-                }
-            }
+            let causes = report.causes.iter().filter_map(|index| events.get(*index));
+            counterexample.events = causes.map(|event| (event.time(), event.sentence())).collect();
             counterexample.reason = report.reason;
         }
         Ok(counterexample)

@@ -51,8 +51,10 @@ pub(crate) fn record<M: Model>(script: &str, extent: Extent) -> Result<Recording
                 // The check of `recover` belongs to no step.
                 related.push(recorder.len().saturating_sub(1));
             }
-            let marked = recorder.causes_of(&related);
-            let report = ViolationReport { invariant: invariant.name, reason, assumption, marked };
+            let marked = recorder.marked_for(&related);
+            let causes = recorder.causes_of(&marked);
+            let invariant = invariant.name;
+            let report = ViolationReport { invariant, reason, assumption, marked, causes };
             (Some("An invariant is violated".to_owned()), Some(report))
         }
         Stop::Invalid(error) => (Some(format!("{error:#}")), None),
