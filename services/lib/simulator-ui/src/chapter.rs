@@ -24,6 +24,7 @@ pub(crate) fn page(entry: Entry, entries: &[Entry]) -> Option<String> {
     let mut parser = Parser::new_ext(text, Options::ENABLE_TABLES);
     let mut events = Vec::new();
     while let Some(mut event) = parser.next() {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "all other Markdown stays as it is")]
         match &mut event {
             Event::Start(Tag::Link { dest_url, .. }) => match resolve(dest_url, entry, entries) {
                 Some(url) => *dest_url = url.into(),
