@@ -74,6 +74,8 @@ const ASSIGNMENT: &str = "id, attempt, spec, schedule, step, planned_at, tracepa
 /// its worker was busy, stopped or lost says nothing about that worker's health.
 const FAILURES_ON: &str = "SELECT count(*) FROM attempts WHERE attempts.task = tasks.id
     AND attempts.reason NOT LIKE 'its worker %' AND attempts.worker =";
+/// How long a retry waits for a busy worker on which it has failed less often.
+const RETRY_PREFERENCE_MS: i64 = 30_000;
 /// A task is short if it finishes this soon after its assignment: see `master/dispatch.rs`.
 pub(crate) const SHORT_TASK_MS: i64 = 150;
 /// A worker returns a prefetched task that gets no slot within this time.
@@ -317,7 +319,8 @@ impl<'c> Transaction<'c> {
     ///
     /// A broken worker fails its tasks at once, so it always has free slots and would use up all
     /// their attempts. A retry is therefore left in the queue if it has failed less often on one of
-    /// the `others`, which are the workers that could run it instead.
+    /// the `others`, which are the workers that could run it instead. They may be busy for hours,
+    /// and the failure may have been a passing one, so this lasts only [`RETRY_PREFERENCE_MS`].
     pub(crate) async fn lease(
         &mut self,
         target: &str,
@@ -363,7 +366,7 @@ impl<'c> Transaction<'c> {
         let lease = format_sql!(
             "WITH chosen AS MATERIALIZED (
                 SELECT id FROM tasks WHERE state = {READY} AND target = CAST($1 AS TEXT){condition}
-                    AND (attempt = 0 OR NOT EXISTS (
+                    AND (attempt = 0 OR (run_at <= $7 AND requeued_at <= $7) OR NOT EXISTS (
                         SELECT 1 FROM json_each($6) AS other
                         WHERE ({FAILURES_ON} (other.value ->> 0)) < ({FAILURES_ON} $4)))
                 ORDER BY priority DESC, id LIMIT +$2{locked}
@@ -376,7 +379,8 @@ impl<'c> Transaction<'c> {
             session,
             worker,
             self.now,
-            list(others.iter().map(|name| &**name))
+            list(others.iter().map(|name| &**name)),
+            self.now - RETRY_PREFERENCE_MS
         );
         let mut assignments = Vec::new();
         for row in self.fetch(lease).await? {

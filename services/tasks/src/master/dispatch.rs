@@ -1,5 +1,5 @@
 //! Assigns each task to the connected worker with the most free slots. Workers with equally many
-//! take turns, and a retry goes to a worker on which the task has failed least often.
+//! take turns, and a retry prefers a worker on which the task has failed least often.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -473,20 +473,32 @@ async fn drain_outlasts_the_worker_until_it_is_resumed() {
 }
 
 #[tokio::test]
-async fn retry_is_left_for_the_worker_on_which_it_has_failed_least() {
+async fn retry_waits_for_a_while_for_the_worker_on_which_it_has_failed_least() {
     let mut queue = Queue::new().await;
-    let id = queue.submit(r#"{"cmd": "false", "attempts": 9}"#).await.unwrap();
+    let id = queue.submit(r#"{"cmd": "false", "attempts": 9, "backoff_ms": 1}"#).await.unwrap();
     let workers: [Arc<str>; 2] = ["a".into(), "b".into()];
-    let mut order = Vec::new();
-    for worker in ["a", "a", "b", "b", "b", "a"] {
+    let almost_ms = RETRY_PREFERENCE_MS - 1_000;
+    for (step, (wait_ms, worker, is_leased)) in [
+        (0, "a", true),
+        (1_000, "a", false),
+        (0, "b", true),
+        (1_000, "b", true),
+        (almost_ms, "b", false),
+        (2_000, "b", true),
+        // Each attempt waits anew, so a broken worker doesn't use them all up at once.
+        (1_000, "b", false),
+        (0, "a", true),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        queue.advance(wait_ms).await;
         queue.renew(worker, 1, []).await.unwrap();
         let leased =
             queue.change(async |txn| txn.lease("", worker, worker, &workers, 1, false).await).await;
-        if !leased.is_empty() {
-            order.push(worker);
+        assert_eq!(!leased.is_empty(), is_leased, "step {step}");
+        if is_leased {
             queue.finish_attempt(worker, id, 1).await;
-            queue.advance(3_600_000).await;
         }
     }
-    assert_eq!(order, ["a", "b", "b", "a"]);
 }
