@@ -34,14 +34,14 @@ pub(crate) struct JoinOrder {
     /// The listed nodes that have not called yet.
     unheard: Mutex<BTreeSet<Arc<str>>>,
     /// How long the first node waits for them, and when it began to.
-    patience: Duration,
+    gathering_timeout: Duration,
     first_call: OnceLock<Instant>,
 }
 
 impl JoinOrder {
     pub(crate) fn new(
         addresses: &[Arc<str>],
-        patience: Duration,
+        gathering_timeout: Duration,
         connector: &Connector,
     ) -> anyhow::Result<Self> {
         let mut previous = BTreeMap::new();
@@ -56,7 +56,7 @@ impl JoinOrder {
             listed: addresses.to_vec(),
             deadline: Instant::now() + ORDER_TIMEOUT,
             unheard: Mutex::new(addresses.iter().cloned().collect()),
-            patience,
+            gathering_timeout,
             first_call: OnceLock::new(),
         })
     }
@@ -99,7 +99,7 @@ impl JoinOrder {
 
     async fn until_others_have_called(&self) {
         let since = *self.first_call.get_or_init(Instant::now);
-        while !locked(&self.unheard).is_empty() && since.elapsed() < self.patience {
+        while !locked(&self.unheard).is_empty() && since.elapsed() < self.gathering_timeout {
             sleep(POLL_INTERVAL).await;
         }
     }

@@ -118,9 +118,9 @@ impl Multicast {
     /// acknowledges nothing until the next view, so without one no message is delivered again.
     fn is_stranded(&self, now: Duration, member: NodeId, margin: Duration) -> bool {
         // Until then, the other leader may still complete its view change.
-        let patience = 2 * (self.config.heartbeat * VIEW_CHANGE_HEARTBEATS + margin);
+        let timeout = 2 * (self.config.heartbeat * VIEW_CHANGE_HEARTBEATS + margin);
         let promise = self.peers.get(&member).map(|peer| peer.promised);
-        promise.is_some_and(|(view, since)| self.promised < view && since + patience <= now)
+        promise.is_some_and(|(view, since)| self.promised < view && since + timeout <= now)
     }
 
     fn start_view_change(

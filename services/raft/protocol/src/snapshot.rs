@@ -70,8 +70,8 @@ impl<S: StateMachine> Raft<S> {
         }
         let timeout = self.response_timeout();
         let is_responsive = |peer: &&Progress<S>| {
-            let patience = if peer.is_catching_up { INSTALL_TIMEOUT } else { timeout };
-            peer.is_connected && self.now < peer.last_heard + patience
+            let silence_timeout = if peer.is_catching_up { INSTALL_TIMEOUT } else { timeout };
+            peer.is_connected && self.now < peer.last_heard + silence_timeout
         };
         let position = |peer: &Progress<S>| {
             if let SendMode::Snapshot(outgoing) = &peer.mode {

@@ -162,8 +162,8 @@ impl Ring {
     }
 
     fn timeout_for(&self, peer: Id) -> Duration {
-        let patience = self.patience_with(peer); // stepping_aside.rs
-        self.rpc_timeout() + self.calls.link_margin + patience
+        let allowance = self.allowance_for(peer); // stepping_aside.rs
+        self.rpc_timeout() + self.calls.link_margin + allowance
     }
 
     pub(super) fn on_message(&mut self, message: Message, out: &mut Outbox<Self>) {

@@ -146,7 +146,7 @@ impl Ring {
 
     /// The extra time for a call to a slow peer, which is called mostly when it is needed. The peer
     /// may make a call of its own before it responds. A longer wait would outlast any lease.
-    pub(super) fn patience_with(&self, peer: Id) -> Duration {
+    pub(super) fn allowance_for(&self, peer: Id) -> Duration {
         let round_trip = self.aside.slow_peers.get(&peer).copied().unwrap_or_default();
         round_trip.saturating_mul(2).min(self.config.lease())
     }

@@ -21,7 +21,7 @@ const PIECES_PER_WINDOW: usize = 8;
 const TARGET_DELAY: Duration = Duration::from_millis(100);
 /// The window shrinks only after every piece has missed the target for this long. A queue delays
 /// all of them, whereas Wi-Fi or a busy processor delays only some, whatever the window's size.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CONGESTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this long without an acknowledgment, the link may have changed (RFC 5681, section 4.1).
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
@@ -102,7 +102,7 @@ impl Window {
         if round_trip <= target {
             self.last_on_target = now;
             self.size = ideal.clamp(self.size, self.size + bytes).min(MAX_SIZE);
-        } else if PATIENCE < now - self.last_on_target {
+        } else if CONGESTION_TIMEOUT < now - self.last_on_target {
             self.size = ideal.clamp(self.size.saturating_sub(bytes), self.size).max(MIN_SIZE);
         }
     }

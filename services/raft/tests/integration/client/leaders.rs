@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft::client::Error;
+use testing::wait::until_ok;
 
 use super::fake::{Fake, Fault};
 use super::{ATTEMPT, client, client_of, get, put};
@@ -58,23 +59,26 @@ async fn reads_use_every_node_but_an_unresponsive_one() {
     for node in 1..=3 {
         assert_eq!(fake.calls("get").iter().filter(|call| call.node == node).count(), 3);
     }
-    fake.fail("get", Fault::Hang);
-    client.send_to_any(get()).await.unwrap();
-    let started = Instant::now();
-    let mut calls = fake.calls("get").split_off(9);
-    let unresponsive = calls.remove(0).node;
-    for _ in 0..3 {
+    // The node is avoided for at least half a second. A busy machine may need several tries to
+    // finish the reads within that time.
+    let (unresponsive, attempts) = until_ok(async || {
+        let fake = Fake::start(3).await;
+        let client = super::client(&fake);
+        fake.fail("get", Fault::Hang);
+        let started = Instant::now();
         client.send_to_any(get()).await.unwrap();
-    }
-    // The node is avoided for at least half a second, but the reads may take longer on a busy
-    // machine.
-    if started.elapsed() < Duration::from_millis(400) {
-        let attempts = fake.calls("get").split_off(10);
-        assert!(
-            attempts.iter().all(|call| call.node != unresponsive),
-            "{unresponsive}: {attempts:?}"
-        );
-    }
+        let earlier = fake.calls("get");
+        for _ in 0..3 {
+            client.send_to_any(get()).await.unwrap();
+        }
+        let elapsed = started.elapsed();
+        let attempts = fake.calls("get").split_off(earlier.len());
+        (elapsed < ATTEMPT + Duration::from_millis(400))
+            .then_some((earlier[0].node, attempts))
+            .ok_or(elapsed)
+    })
+    .await;
+    assert!(attempts.iter().all(|call| call.node != unresponsive), "{unresponsive}: {attempts:?}");
 }
 
 #[tokio::test]
