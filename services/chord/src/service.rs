@@ -154,7 +154,8 @@ impl Service {
         &self.0.peers
     }
 
-    /// What this node waits for, and how to end the wait.
+    /// What this node waits for, and how to end the wait. On a slow machine, healthy nodes wait for
+    /// all of these things too, so the advice must never give up keys.
     async fn waiting(self) -> Option<String> {
         let view = self.view().await.ok()?;
         let ids: Vec<_> = view.awaited.iter().map(|peer| peer.id.to_string()).collect();
@@ -164,8 +165,7 @@ impl Service {
             "joining" => match self.0.peers.rejection() {
                 Some(rejection) => format!("waits to join, because {rejection}"),
                 None if self.belongs_to_a_ring() => format!(
-                    "waits for a member of its ring, because the keys are on their disks; {start}, \
-                     or start afresh by emptying the directories of all nodes and any registry"
+                    "waits for a member of its ring, because the keys are on their disks; {start}"
                 ),
                 None => format!(
                     "waits for a member of the ring to respond, or for all contacts to start so \
@@ -181,16 +181,11 @@ impl Service {
                  rounds; if a node has crashed, {start}"
             ),
             "member" if !ids.is_empty() => format!(
-                "waits for the nodes that stored its keys ({}); {start}, or run {} if \
-                 their disks are gone for good",
-                ids.join(", "),
-                client(&format!("chord forget {}", ids.join(" ")))
+                "waits for the nodes that stored its keys ({}); {start}, or if their disks are \
+                 gone for good, see services/chord/OPERATIONS.md#failures",
+                ids.join(", ")
             ),
-            // Every new node gets here, so this must not suggest a command that gives up keys.
-            "member" if view.ready.is_none() => format!(
-                "waits for its keys to be copied; if that never ends, {} lists the options",
-                client("chord forget")
-            ),
+            "member" if view.ready.is_none() => "waits for its keys to be copied".to_owned(),
             "member" if !*self.0.ready.borrow() => format!(
                 "waits for copies of its predecessors' keys; run {} to see what they are waiting \
                  for",

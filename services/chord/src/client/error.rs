@@ -26,8 +26,8 @@ impl Error {
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::Unavailable(_) => {
-                "nothing was changed; try again, or run `ensemble chord forget` to see whether the \
-                 ring is waiting for nodes"
+                "nothing was changed; try again, or run `ensemble chord status` to see whether \
+                 nodes are down"
             }
             Self::Unknown(_) => "the request may have taken effect; read the key to check",
             Self::Full(_) => "nothing was changed",

@@ -30,8 +30,8 @@ pub(super) fn error_status(error: OperationError) -> Status {
         OperationError::NoQuorum => status_with_reason(
             Code::Unavailable,
             "NO_QUORUM",
-            "too few of this key's replicas are responding; reconnect or restart them, or use \
-             `ensemble chord forget` as a last resort",
+            "too few of this key's replicas are responding; reconnect or restart them, or if \
+             their disks are gone for good, see services/chord/OPERATIONS.md#failures",
         ),
         OperationError::LookupFailed => status_with_reason(
             Code::Unavailable,

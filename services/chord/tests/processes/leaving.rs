@@ -85,7 +85,7 @@ async fn survivor_waits_until_the_other_node_is_forgotten() {
     ring.nodes.kill(2);
     let client = ring.client_with_deadline(1, Duration::from_secs(1));
     until_ok(async || match client.save(b"new", b"value", false, None).await {
-        Err(Error::Unavailable(reason)) if reason.contains("`ensemble chord forget`") => Ok(()),
+        Err(Error::Unavailable(reason)) if reason.contains("OPERATIONS.md#failures") => Ok(()),
         Ok(reply) if reply.outcome => panic!("a save with one copy is acknowledged"),
         other => Err(anyhow!("{other:?}")),
     })

@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::ports::Claims;
+use crate::supervisor::state::State;
 use crate::supervisor::state::{Files, StateDirectory};
 use crate::supervisor::{Supervisor, preflight};
 
@@ -62,9 +63,8 @@ pub(crate) async fn with_topology<T>(
     };
     let (stop, stop_requests) = mpsc::channel(1);
     let work = async {
-        let healthy =
-            wait_until_healthy(DEFAULT_TIMEOUT_S, async || control::state(&directory).await);
-        let result = match healthy.await {
+        let state = async || Ok(control::state(&directory).await?.map(without_advice));
+        let result = match wait_until_healthy(DEFAULT_TIMEOUT_S, state).await {
             Ok(_) => work(context, units).await,
             Err(error) => Err(error),
         };
@@ -144,4 +144,13 @@ pub(crate) async fn stop_services(directory: &StateDirectory, services: Vec<Stri
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Keeps what each service is waiting for, but not the advice that follows it. The user's commands
+/// can't reach a throwaway cluster.
+fn without_advice(mut state: State) -> State {
+    for waiting in state.services.iter_mut().filter_map(|service| service.waiting.as_mut()) {
+        waiting.truncate(waiting.find("; ").unwrap_or(waiting.len()));
+    }
+    state
 }
