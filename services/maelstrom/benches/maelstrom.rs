@@ -9,6 +9,7 @@ mod machines;
 mod node;
 #[path = "../tests/workloads/raft.rs"]
 mod raft;
+#[expect(dead_code, reason = "all of the benchmark's nodes serve clients")]
 #[path = "../tests/workloads/replication.rs"]
 mod replication;
 #[expect(dead_code, reason = "the benchmark does not look at the effects")]

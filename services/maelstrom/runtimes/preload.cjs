@@ -177,6 +177,9 @@ for (const name of ["execSync", "execFileSync", "spawnSync"]) {
 }
 Atomics.wait = Atomics.waitAsync = () => escape("waited in real time with Atomics");
 globalThis.fetch = () => escape("called fetch");
+define(globalThis, "MessageChannel", function () {
+  escape("created a MessageChannel");
+});
 
 // Random numbers. They come from a stream cipher whose key is the seed.
 

@@ -22,8 +22,9 @@ use crate::network::involves_client;
 const STEP_US: u64 = 1_000;
 /// The longest time that a process takes to start, in microseconds.
 const START_US: u64 = 100_000;
-/// How many messages a node may send beyond `--message-limit`, as when it catches up after a fault.
-const BURST_LIMIT: f64 = 10_000.0;
+/// How many messages the nodes together may send beyond `--message-limit`, as when they catch up
+/// after a fault. It takes a few seconds of real time to simulate this many.
+const BURST_LIMIT: f64 = 20_000.0;
 
 /// The nodes of a simulation, which are numbered from 0. Times are virtual.
 pub trait Nodes {
@@ -72,12 +73,8 @@ pub struct StepOutput {
 pub async fn run(host: &mut Host, nodes: &mut impl Nodes) -> Result<()> {
     let states = host.names.nodes.iter().map(|_| None).collect();
     let count = host.names.nodes.len() as f64;
-    let budget = Budget {
-        per_us: count * host.options.message_limit() / 1e6,
-        burst: count * BURST_LIMIT,
-        used: 0.0,
-        updated_us: 0,
-    };
+    let budget =
+        Budget { per_us: count * host.options.message_limit() / 1e6, used: 0.0, updated_us: 0 };
     let mut simulation = Simulation { host, nodes, states, now_us: 0, budget };
     simulation.input(Input::Start).await?;
     while !simulation.host.is_done() {
@@ -99,7 +96,6 @@ struct Simulation<'a, N> {
 /// go on for hours of real time.
 struct Budget {
     per_us: f64,
-    burst: f64,
     used: f64,
     updated_us: u64,
 }
@@ -282,7 +278,7 @@ impl Budget {
         let leaked = self.per_us * (now_us - self.updated_us) as f64;
         self.updated_us = now_us;
         self.used = (self.used - leaked).max(0.0) + 1.0;
-        self.used <= self.burst
+        self.used <= BURST_LIMIT
     }
 }
 

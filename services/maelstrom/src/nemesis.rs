@@ -360,7 +360,8 @@ impl Nemesis {
     /// Says why some chosen faults did not take effect, and what to do about it.
     pub(crate) fn describe_missing(&self, injected: &[Fault]) -> Vec<String> {
         let impossible = self.impossible.iter().map(|kind| {
-            let (name, min) = (kind.name(), min_nodes(*kind));
+            let name = kind.name();
+            let min = min_nodes(*kind);
             format!("the {name} fault needs at least {min} nodes; raise --node-count")
         });
         let missing = self.missing(injected).map(|kind| {

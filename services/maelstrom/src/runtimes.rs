@@ -18,10 +18,10 @@ const WASI: (&str, &str) = ("wasi.cjs", include_str!("../runtimes/wasi.cjs"));
 /// Tells a node that it is simulated, and at which virtual time it starts.
 pub(crate) const START_VARIABLE: &str = "ENSEMBLE_NODE_START_US";
 /// The command that builds a Go program for a simulation.
-pub(crate) const BUILD_GO: &str = if cfg!(windows) {
-    r#"cmd /c "set GOOS=wasip1&& set GOARCH=wasm&& go build -o node.wasm""#
-} else {
+pub(crate) const BUILD_GO: &str = if shim::RUNS_SCRIPTS {
     "GOOS=wasip1 GOARCH=wasm go build -o node.wasm"
+} else {
+    r#"cmd /c "set GOOS=wasip1&& set GOARCH=wasm&& go build -o node.wasm""#
 };
 /// Go's linker marks a binary in one of these ways: with an ELF note, or with a string.
 const GO_MARKS: [&[u8]; 2] = [b"\x04\0\0\0Go\0\0", b"\xff Go build ID: "];

@@ -214,11 +214,7 @@ impl Processes<'_> {
                 }
                 self.cluster.record_state(now_us, index, &step)?;
                 if let Some(what) = &step.escape {
-                    break format!(
-                        "{name} escaped the simulation: it {}. That says nothing about its \
-                         algorithm; test it without --simulate.",
-                        excerpt(what)
-                    );
+                    break escape(&name, what);
                 }
                 self.has_extension = true;
                 node.timeout = STEP_TIMEOUT;
@@ -265,6 +261,14 @@ impl Processes<'_> {
         };
         Ok(Some(Input::Stop(reason)))
     }
+}
+
+fn escape(node: &str, what: &str) -> String {
+    format!(
+        "{node} escaped the simulation: it {}. That says nothing about its algorithm; test it \
+         without --simulate.",
+        excerpt(what)
+    )
 }
 
 /// Explains a step that doesn't end. The same code may well work in real time.

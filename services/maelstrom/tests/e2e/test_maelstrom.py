@@ -6,6 +6,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -81,7 +82,7 @@ def run(commands: str, directory: pathlib.Path, expected_code: int = PASSED) -> 
     result = subprocess.run(
         ["bash", "-euc", f'maelstrom() {{ ensemble maelstrom "$@"; }}\n{commands}'],
         cwd=directory,
-        env={**os.environ, "PATH": f"{cli.build().parent}:{os.environ['PATH']}"},
+        env={**os.environ, "PATH": f"{cli.build().parent}:{sys.prefix}/bin:{os.environ['PATH']}"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

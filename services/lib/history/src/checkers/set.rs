@@ -204,8 +204,8 @@ fn find_creation(adds: &Adds<'_>, history: &History) -> Option<Violation> {
                 Some(&(add_index, add)) => {
                     operations.push(add_index);
                     format!(
-                        "{value}, but {} rejected that value at {} with an error that guarantees \
-                         the request had no effect",
+                        "{value}, but the request that sent it to {} failed at {}, in a way that \
+                         guarantees that it had no effect",
                         node(add),
                         seconds(add.ended_us)
                     )
