@@ -13,6 +13,7 @@ use crate::cluster::targets::ALL;
 use crate::compose::dotenv;
 use crate::compose::topology::Topology;
 use crate::supervisor::state::{self, Files, StateDirectory, SystemConfig};
+use crate::terminal::notify;
 use crate::terminal::palette::Palette;
 
 /// The maximum size of a `--config` file, in bytes.
@@ -68,7 +69,7 @@ impl Context {
             if let (None, Some(file)) = (&files.variables, &state.files.variables)
                 && let Err(error) = read_variables(file, &mut environment)
             {
-                eprintln!("ensemble: ignoring the cluster's --env-file: {error:#}");
+                notify!("ignoring the cluster's --env-file: {error:#}");
             }
         }
         Ok(Self { files, palette: Palette::of_stdout(&environment), environment })
@@ -101,7 +102,7 @@ impl Context {
         let name = file.display().to_string();
         let text = read_config(file).with_context(|| format!("cannot read {name}"))?;
         for warning in (format.warnings)(&text) {
-            eprintln!("ensemble: warning: {name}: {warning}");
+            notify!("warning: {name}: {warning}");
         }
         context.files.config = Some(SystemConfig { system: system.to_owned(), file: name, text });
         Ok(context)

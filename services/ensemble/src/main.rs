@@ -18,7 +18,13 @@ mod terminal;
 use std::io;
 use std::process::ExitCode;
 
+use command::INTERRUPTED;
+
 use crate::cli::Cli;
+use crate::terminal::notify;
+
+/// The exit code of Unix tools whose output pipe was closed early, as by `| head`.
+const BROKEN_PIPE: u8 = 141;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -28,11 +34,15 @@ fn main() -> ExitCode {
         return code;
     }
     match Cli::from_arguments().and_then(Cli::run) {
-        Ok(code) => code,
-        // The reader closed the pipe, as in `ensemble logs | head`.
-        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Ok(code) => {
+            if code == ExitCode::from(INTERRUPTED) {
+                chassis::platform::raise_stop_signal();
+            }
+            code
+        }
+        Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE),
         Err(error) => {
-            eprintln!("ensemble: {error:#}");
+            notify!("{error:#}");
             ExitCode::FAILURE
         }
     }

@@ -6,3 +6,13 @@ pub(crate) mod log_line;
 pub(crate) mod palette;
 pub(crate) mod suggest;
 pub(crate) mod time;
+pub(crate) mod wrap;
+
+/// Prints a message on standard error, after the program's name. Unlike `eprintln!`, it fits the
+/// terminal, and doesn't panic if the terminal or the pipe has been closed.
+macro_rules! notify {
+    ($($arguments:tt)*) => {
+        $crate::terminal::wrap::print_message(&format!($($arguments)*))
+    };
+}
+pub(crate) use notify;

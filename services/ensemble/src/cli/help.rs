@@ -9,6 +9,7 @@ use clap::{Args as _, Command};
 use crate::commands::system;
 use crate::compose::roles::systems;
 use crate::context::ClusterOptions;
+use crate::terminal::wrap::fit;
 
 const COMMON: &[&str] = &["demo", "up", "ps", "logs", "down", "list"];
 const CLUSTER: &[&str] =
@@ -42,7 +43,11 @@ pub(super) fn with_groups(root: Command) -> Command {
         for command in group.iter().filter_map(|name| root.find_subcommand(name)) {
             let name = command.get_name();
             let about = command.get_about().unwrap_or_default().ansi();
-            let _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
+            let _ = writeln!(
+                template,
+                "{}",
+                fit(format!("  {literal}{name:width$}{literal:#}  {about}"))
+            );
         }
     }
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");

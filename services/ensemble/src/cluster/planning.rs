@@ -12,6 +12,7 @@ use crate::compose::settings::Conflict;
 use crate::compose::topology::{Selection, Topology};
 use crate::context::Context;
 use crate::supervisor::ports::Assignment;
+use crate::terminal::notify;
 
 /// How many bytes of an ignored `.env` file are searched for settings.
 const DOTENV_LIMIT: u64 = 1 << 20;
@@ -28,7 +29,7 @@ pub(crate) async fn plan(
     let mut plan = plan_on_ports(topology, selection, assign).await?;
     warnings.extend(settings.apply(&mut plan.units, conflict)?);
     for warning in warnings {
-        eprintln!("ensemble: {warning}");
+        notify!("{warning}");
     }
     Ok(plan)
 }
@@ -81,6 +82,6 @@ pub(crate) fn warn_about_dotenv(topology: &Topology, context: &Context) {
     let unread: Vec<_> = names.filter(is_unread).collect();
     if !unread.is_empty() {
         let names = unread.join(", ");
-        eprintln!("ensemble: .env sets {names}, but is not read unless you pass `--env-file .env`");
+        notify!(".env sets {names}, but is not read unless you pass `--env-file .env`");
     }
 }

@@ -10,6 +10,7 @@ use crate::compose::roles::system_of;
 use crate::compose::sizes::{Resize, Scaling, Size, Sizes};
 use crate::compose::topology::Topology;
 use crate::supervisor::state::{State, StateDirectory, has_files};
+use crate::terminal::notify;
 
 /// Returns the sizes of the systems that `names` select. `requested` is the user's `--nodes`.
 ///
@@ -134,7 +135,7 @@ pub(crate) fn to_resume(
             let command = resize.command(system);
             let advice =
                 format!("`{command}` has not finished; run it again once the nodes are up");
-            eprintln!("ensemble: {}", directory.address_commands(&advice));
+            notify!("{}", directory.address_commands(&advice));
         }
     }
     resumed

@@ -8,6 +8,7 @@ use chassis::clock::Stopwatch;
 use tokio::time::sleep;
 
 use crate::supervisor::state::State;
+use crate::terminal::notify;
 
 /// The default of `--timeout` in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
@@ -57,7 +58,7 @@ impl Explanations {
             let Some(waiting) = &service.waiting else { continue };
             let line = format!("{} {waiting}", service.service);
             if self.printed.insert(line.clone()) {
-                eprintln!("ensemble: {line}");
+                notify!("{line}");
             }
         }
     }

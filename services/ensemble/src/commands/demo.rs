@@ -49,14 +49,6 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
-    match show_all(arguments, context).await {
-        // A demo that `| head` has cut short has not passed.
-        Err(error) if crate::is_broken_pipe(&error) => Ok(ExitCode::from(system::BROKEN_PIPE)),
-        result => result,
-    }
-}
-
-async fn show_all(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let started = Stopwatch::start();
     let mut chosen: Vec<_> = arguments.systems.iter().map(String::as_str).collect();
     if chosen.is_empty() {

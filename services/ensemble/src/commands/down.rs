@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 use crate::terminal::time::short;
+use crate::terminal::wrap::fit;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -172,7 +173,7 @@ async fn delete_data(
     let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
     match names.collect::<Vec<_>>().join(", ") {
         names if names.is_empty() => writeln!(io::stdout(), "there is no data to delete")?,
-        names => writeln!(io::stdout(), "deleted the volumes {names}")?,
+        names => writeln!(io::stdout(), "{}", fit(format!("deleted the volumes {names}")))?,
     }
     Ok(())
 }

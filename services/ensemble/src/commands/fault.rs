@@ -24,7 +24,9 @@ use crate::compose::plan::{RemoteService, Unit};
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
+use crate::terminal::notify;
 use crate::terminal::suggest::suggestion;
+use crate::terminal::wrap::fit;
 
 /// The longest pause that a process accepts, in milliseconds.
 const PAUSE_LIMIT_MS: u32 = 600_000;
@@ -204,7 +206,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         Fault::Pause(group) => services.pause(&resolve(&group.services).await?).await?,
         Fault::Heal { services: names } => services.heal(names).await?,
     };
-    writeln!(io::stdout(), "{outcome}")?;
+    writeln!(io::stdout(), "{}", fit(outcome))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -318,10 +320,7 @@ impl Services {
                 Ok(name) => others.extend(name.is_some().then(|| (node.clone(), name))),
                 Err(InjectError::FaultsAreOff) => (),
                 Err(_) => {
-                    eprintln!(
-                        "ensemble: {} is not responding, so it is on neither side",
-                        node.service
-                    )
+                    notify!("{} is not responding, so it is on neither side", node.service)
                 }
             }
         }

@@ -432,6 +432,7 @@ impl Interruption {
                  now{remedy}\n"
             ));
             signals.next().await;
+            chassis::platform::raise_stop_signal();
             std::process::exit(command::INTERRUPTED.into());
         });
         Self(is_interrupted)

@@ -49,7 +49,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     if !arguments.json {
         let next =
             "Start one with `ensemble up SYSTEM`. `ensemble SYSTEM --help` lists its commands.";
-        writeln!(out, "{}\n\n{next}", context.palette.apply(table.to_string()))?;
+        writeln!(out, "{}", context.palette.apply(format!("{table}\n\n{next}")))?;
     }
     Ok(ExitCode::SUCCESS)
 }

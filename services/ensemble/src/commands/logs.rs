@@ -126,7 +126,7 @@ pub(crate) fn show(lines: Vec<(String, String)>, raw: bool, palette: Palette) ->
         if raw {
             writeln!(out, "{line}")?;
         } else {
-            writeln!(out, "{}", palette.apply(format!("{label} {}", render(&line))))?;
+            writeln!(out, "{}", palette.color(format!("{label} {}", render(&line))))?;
         }
     }
     out.flush()

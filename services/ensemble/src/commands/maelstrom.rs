@@ -2,10 +2,12 @@
 
 mod simulate;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
 use chassis::platform::StopSignal;
@@ -19,6 +21,7 @@ use super::fault_test::short_seed;
 use super::fault_test::show::{self, ProgressDisplay};
 use crate::context::Context;
 use crate::supervisor::stop_signals;
+use crate::terminal::notify;
 
 const NAME: &str = "maelstrom";
 /// The directory with the logs and the messages, beside the report.
@@ -89,7 +92,19 @@ struct Test {
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     match arguments.command {
-        Command::Test(test) => test.run(context).await,
+        Command::Test(test) => {
+            let before = files_beside(&test.options.bin);
+            let code = test.run(context).await;
+            if let Some((path, _)) = files_beside(&test.options.bin).difference(&before).next() {
+                notify!(
+                    "warning: {} has changed during the test. If the nodes wrote it, they shared \
+                     it with each other and with earlier runs, so the verdict may be wrong. Delete \
+                     it, and run the test in the program's directory, so that each node gets a copy",
+                    path.display()
+                );
+            }
+            code
+        }
         Command::New { directory, language } => {
             writeln!(io::stdout(), "{}", scaffold::create(&directory, language)?.trim_end())?;
             Ok(ExitCode::SUCCESS)
@@ -101,10 +116,25 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             ensure!(path.exists(), "cannot read {}; run a test first", path.display());
             let listener = page::listen(port).await?;
             writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
-            eprintln!("ensemble: open this address in a browser; Ctrl-C stops the server");
+            notify!("open this address in a browser; Ctrl-C stops the server");
             match page::serve(listener, maelstrom::serve::routes(path, LOGS)).await {}
         }
     }
+}
+
+/// The files next to a program, with their modification times, unless the program is within the
+/// current directory. Programs often keep their state there.
+fn files_beside(program: &Path) -> BTreeSet<(PathBuf, SystemTime)> {
+    let list = || {
+        let program = program.canonicalize().ok()?;
+        let is_outside = !program.starts_with(Path::new(".").canonicalize().ok()?);
+        let entries = program.parent().filter(|_| is_outside)?.read_dir().ok()?.flatten();
+        let files = entries.map(|entry| entry.path()).filter(|path| path.is_file());
+        let with_time =
+            |path: PathBuf| Some((path.clone(), path.metadata().ok()?.modified().ok()?));
+        Some(files.filter_map(with_time).collect())
+    };
+    list().unwrap_or_default()
 }
 
 impl Test {

@@ -14,7 +14,9 @@ use crate::cluster::containers;
 use crate::context::Context;
 use crate::supervisor::control;
 use crate::supervisor::state::{Phase, ServiceState, State};
+use crate::terminal::notify;
 use crate::terminal::time::{rfc3339, short};
+use crate::terminal::wrap::fit;
 
 /// List the running services with their addresses and health
 #[derive(Debug, clap::Args)]
@@ -43,11 +45,11 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         let advice = containers::advice(context, "ps", &[]).await;
         if arguments.json {
             if let Some(advice) = advice {
-                eprintln!("ensemble: {advice}");
+                notify!("{advice}");
             }
             writeln!(out, "{}", json!({ "running": false, "services": [] }))?;
         } else {
-            writeln!(out, "{}", advice.unwrap_or_else(|| context.nothing_runs_message()))?;
+            writeln!(out, "{}", fit(advice.unwrap_or_else(|| context.nothing_runs_message())))?;
         }
         return Ok(ExitCode::SUCCESS);
     };
@@ -94,7 +96,7 @@ fn as_json(state: &State, results: &[Health]) -> serde_json::Value {
 
 fn as_table(state: &State, results: &[Health]) -> String {
     let heading = ["SERVICE", "ROLE", "ADDRESS", "PID", "STATE", "HEALTH", "RESTARTS", "AGE"];
-    let mut table = Table::new(heading);
+    let mut table = Table::new(heading).optional(["ROLE", "PID"]);
     let now = watch::now();
     for (service, health) in state.services.iter().zip(results) {
         let ServiceState { service: name, role, address, pid, restarts, state, .. } = service;

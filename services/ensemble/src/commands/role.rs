@@ -8,6 +8,7 @@ use chassis::advice::ROLE_COMMAND;
 use command::{Table, strip};
 
 use crate::compose::roles;
+use crate::terminal::wrap::fit;
 
 /// Run one role in this process, or list the roles
 ///
@@ -33,6 +34,6 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     for role in roles::all() {
         table.row([role.name.into(), role.about.into()]);
     }
-    writeln!(io::stdout(), "{}", strip(&table.to_string()))?;
+    writeln!(io::stdout(), "{}", fit(strip(&table.to_string())))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -38,6 +38,7 @@ use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::preflight;
 use crate::supervisor::state::{Phase, ServiceState, State, StateDirectory};
+use crate::terminal::notify;
 use crate::terminal::time::short;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -126,7 +127,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     let (system, nodes) = match arguments.target() {
         Ok(target) => target,
         Err(remedy) => {
-            eprintln!("ensemble: {remedy}");
+            notify!("{remedy}");
             return Ok(ExitCode::from(2));
         }
     };
@@ -187,7 +188,7 @@ pub(super) async fn resume(sizes: &Sizes, timeout: u64, context: &Context) -> Re
     for (system, size) in sizes {
         let Some(resize) = size.unfinished else { continue };
         let command = resize.command(system);
-        eprintln!("ensemble: continuing `{command}`, which was interrupted");
+        notify!("continuing `{command}`, which was interrupted");
         let arguments = Arguments {
             system: system.clone(),
             nodes: Some(Change::To(resize.to)),
@@ -315,7 +316,7 @@ impl System<'_> {
             }
             let Err(error) = self.confirm_departure(number).await else { break };
             // The others may have lost their majority with this node.
-            eprintln!("ensemble: starting node {number} again, because {error:#}");
+            notify!("starting node {number} again, because {error:#}");
             self.start(size).await?;
             ensure!(started.elapsed() < self.timeout, error);
         }
@@ -408,7 +409,7 @@ impl System<'_> {
             };
             ensure!(started.elapsed() < timeout, "after {} s, {reason}", timeout.as_secs());
             if reason != shown && PROGRESS_INTERVAL <= shown_at.elapsed() {
-                eprintln!("ensemble: waiting: {}{hint}", self.directory.address_commands(&reason));
+                notify!("waiting: {}{hint}", self.directory.address_commands(&reason));
                 shown = reason;
                 shown_at = Instant::now();
             }

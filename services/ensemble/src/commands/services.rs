@@ -16,6 +16,7 @@ use crate::compose::roles::system_of;
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
+use crate::terminal::notify;
 use crate::terminal::time::short;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -141,8 +142,8 @@ pub(crate) async fn kill(arguments: &KillArguments, context: &Context) -> Result
 /// Warns if these services include the last running nodes of a system that has nothing on disk.
 pub(super) fn warn_if_data_is_lost(state: &State, stopping: &[String]) {
     for system in state.systems_that_lose_data(stopping) {
-        eprintln!(
-            "ensemble: this takes down every running {system} node; {system} keeps its data only \
+        notify!(
+            "this takes down every running {system} node; {system} keeps its data only \
              in memory, so that data is lost"
         );
     }

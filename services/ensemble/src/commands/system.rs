@@ -15,12 +15,10 @@ use command::Commands;
 
 use self::frontend::{Options, Terminal};
 use crate::context::Context;
+use crate::terminal::notify;
 
 /// The extra subcommand that every system gets.
 const SHELL: &str = "shell";
-/// The exit code of Unix tools whose output pipe was closed early, as by `| head`.
-pub(super) const BROKEN_PIPE: u8 = 141;
-
 #[derive(Clone, Debug)]
 pub(crate) struct System {
     commands: &'static Commands,
@@ -38,14 +36,14 @@ impl System {
             self.commands.usage(&self.arguments)?
         };
         if let Some((option, reason)) = options.ignored(usage) {
-            eprintln!("ensemble: {option} has no effect, because this command {reason}; remove it");
+            notify!("{option} has no effect, because this command {reason}; remove it");
             return Ok(ExitCode::from(2));
         }
         // Each shell line is parsed separately, without the system's own options.
         let is_given = |id: &Id| self.arguments.value_source(id.as_str()) == Some(CommandLine);
         let mut given = definition.get_arguments().filter(|option| is_given(option.get_id()));
         if is_shell && let Some(option) = given.find_map(Arg::get_long) {
-            eprintln!("ensemble: --{option} has no effect on the shell; add it to each command");
+            notify!("--{option} has no effect on the shell; add it to each command");
             return Ok(ExitCode::from(2));
         }
         let terminal = Terminal::new(&options, definition.get_name(), context).await?;
@@ -61,8 +59,9 @@ impl System {
         };
         match code {
             Ok(code) => Ok(ExitCode::from(code)),
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                Ok(ExitCode::from(if usage.until_ctrl_c { 0 } else { BROKEN_PIPE }))
+            // Closing its output is a normal way to end an endless command.
+            Err(error) if usage.until_ctrl_c && error.kind() == io::ErrorKind::BrokenPipe => {
+                Ok(ExitCode::SUCCESS)
             }
             Err(error) => Err(error.into()),
         }

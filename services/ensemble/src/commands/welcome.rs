@@ -1,5 +1,5 @@
 //! Running `ensemble` with no subcommand, as `cargo run` does, starts the default system, runs its
-//! examples, and then follows the logs until you press Ctrl-C.
+//! first example, and then follows the logs until you press Ctrl-C.
 
 use std::future::pending;
 use std::process::ExitCode;
@@ -13,6 +13,7 @@ use crate::cluster::startup::{DEFAULT_TIMEOUT_S, wait_until_healthy};
 use crate::context::Context;
 use crate::supervisor::state::State;
 use crate::supervisor::{SUPERVISOR_NAME, control, summary};
+use crate::terminal::notify;
 
 pub(crate) async fn run(context: &Context) -> Result<ExitCode> {
     // The examples of another system would write to the user's data.
@@ -38,7 +39,7 @@ pub(crate) async fn run(context: &Context) -> Result<ExitCode> {
         format!("Leave this running and use a second terminal. Ctrl-C stops {stopped}.\n");
     let tour = async {
         if let Err(error) = introduce(system, &services, &how_to_stop, context).await {
-            eprintln!("ensemble: {error:#}");
+            notify!("{error:#}");
         }
         let names = [&services[..], &[SUPERVISOR_NAME.to_owned()]].concat();
         // The services keep running even if their logs cannot be shown.
@@ -63,7 +64,8 @@ async fn own_state(services: &[String], context: &Context) -> Result<Option<Stat
     Ok(state.filter(runs))
 }
 
-/// Waits until the services are healthy, runs the system's examples, and says what to try next.
+/// Waits until the services are healthy, runs the system's first example, and says what to try
+/// next. All of that must fit a terminal of 80 columns and 24 rows.
 async fn introduce(
     system: &str,
     services: &[String],
@@ -77,13 +79,10 @@ async fn introduce(
     print(&summary::headline(&state, started.elapsed()), context)?;
     let commands = system::find(system).context("the default system has no commands")?;
     let runner = Runner::new(system, commands, context).await?;
-    let mut result = Ok(());
-    for example in commands.examples.demo {
-        print("", context)?;
-        result = result.and(runner.run(example).await);
-    }
-    let suggestions: Vec<_> =
-        ["ensemble demo"].into_iter().chain(commands.examples.more.iter().copied()).collect();
+    let (first, others) = commands.examples.demo.split_first().context("there is no example")?;
+    print("", context)?;
+    let result = runner.run(first).await;
+    let suggestions: Vec<_> = others.iter().map(|example| example.line).collect();
     let next = summary::next_steps(&state, &context.directory()?, how_to_stop, &suggestions);
     print(&format!("\n{}", next.trim_end()), context)?;
     result

@@ -112,7 +112,7 @@ fn show(waiting: &Receiver<String>, dropped: &AtomicU64, palette: Palette) -> io
     let mut screen = io::BufWriter::new(io::stdout());
     for first in waiting {
         for line in std::iter::once(first).chain(waiting.try_iter()) {
-            writeln!(screen, "{}", palette.apply(line))?;
+            writeln!(screen, "{}", palette.color(line))?;
             let missing = dropped.swap(0, Ordering::Relaxed);
             if missing > 0 {
                 writeln!(screen, "… {missing} lines were skipped; see the log files")?;

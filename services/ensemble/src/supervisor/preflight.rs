@@ -15,6 +15,7 @@ use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
 use crate::compose::topology::Topology;
 use crate::supervisor::state::{ServiceState, StateDirectory, has_files};
+use crate::terminal::notify;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer because each poll reads large tables in `/proc`.
@@ -137,7 +138,7 @@ async fn wait_until_free(unit: &Unit, address: SocketAddr, started: Instant) -> 
         }
         if !reported {
             let longest = CONNECTION_TIMEOUT.as_secs();
-            eprintln!("ensemble: waiting up to {longest} s for port {port}: it is in use{owner}");
+            notify!("waiting up to {longest} s for port {port}: it is in use{owner}");
             reported = true;
         }
         sleep(CONNECTION_POLL_INTERVAL).await;

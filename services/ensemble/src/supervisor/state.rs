@@ -23,6 +23,7 @@ use crate::compose::plan::RemoteService;
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Scaling, Size};
 use crate::supervisor::build::Build;
+use crate::terminal::notify;
 
 /// The variable with the directory of all clusters of a user.
 const HOME: &str = "ENSEMBLE_HOME";
@@ -327,14 +328,14 @@ impl StateDirectory {
     /// Tells the user about an unwritable directory, because the logs cannot.
     pub(crate) fn warn_if_unwritable(&self) {
         if let Err(error) = self.check_writable() {
-            eprintln!("ensemble: logs and data may not be saved: {error}");
+            notify!("logs and data may not be saved: {error}");
         }
     }
 
     /// Tells the user if the cluster doesn't run the code that they have just built.
     pub(crate) fn warn_about_build(&self, state: &State) {
         if let Some(warning) = state.build.as_ref().and_then(Build::warning) {
-            eprintln!("ensemble: {}", self.address_commands(&warning));
+            notify!("{}", self.address_commands(&warning));
         }
     }
 

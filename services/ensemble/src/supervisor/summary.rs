@@ -8,7 +8,7 @@ use crate::supervisor::state::{ServiceState, State, StateDirectory};
 use crate::terminal::time::short;
 
 /// Warns users against benchmarking the debug build that `cargo run` produces.
-const UNOPTIMIZED: &str = "This build is not optimized. For full speed: \
+const UNOPTIMIZED: &str = "This build is not optimized. For full speed, run:\n  \
                            cargo install --locked --path services/ensemble\n";
 
 /// Formats the message for healthy services: their addresses, and commands to try next.
@@ -28,9 +28,13 @@ pub(crate) fn summary(state: &State, elapsed: Duration, directory: &StateDirecto
 
 /// Formats the line that says that all services are healthy.
 pub(crate) fn headline(state: &State, elapsed: Duration) -> String {
-    let services = match state.services.len() {
-        1 => "1 service is".to_owned(),
-        count => format!("{count} services are"),
+    let count = state.services.iter().filter(|service| service.role != "console").count();
+    let services = match (count, console_url(state).is_some()) {
+        (0, true) => "the console is".to_owned(),
+        (1, true) => "1 process and the console are".to_owned(),
+        (_, true) => format!("{count} processes and the console are"),
+        (1, false) => "1 process is".to_owned(),
+        (_, false) => format!("{count} processes are"),
     };
     let profiles = state.profiles.join(", ");
     let prefix = if profiles.is_empty() { profiles } else { format!("{profiles}: ") };

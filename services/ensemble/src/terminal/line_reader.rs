@@ -8,6 +8,8 @@ use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 use tokio::task::spawn_blocking;
 
+use crate::terminal::notify;
+
 /// The number of lines in the history.
 const HISTORY_LIMIT: usize = 1_000;
 
@@ -60,7 +62,7 @@ fn edit(editor: &mut DefaultEditor, prompt: &str, history: &Path) -> io::Result<
         }
         Err(ReadlineError::Eof | ReadlineError::Interrupted) => Ok(None),
         Err(ReadlineError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            eprintln!("ensemble: the line is not UTF-8; with --escaped, write a byte as \\xff");
+            notify!("the line is not UTF-8; with --escaped, write a byte as \\xff");
             Ok(Some(String::new()))
         }
         Err(error) => Err(io::Error::other(error)),

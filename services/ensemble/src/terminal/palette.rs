@@ -1,4 +1,4 @@
-//! Colors for standard output.
+//! Adapts text to standard output: its colors and its width.
 
 use std::io::IsTerminal as _;
 
@@ -28,8 +28,13 @@ impl Palette {
         Self { has_colors: std::io::stdout().is_terminal() && !is_disabled }
     }
 
-    /// Removes the colors from a text if they are disabled.
+    /// Breaks a text's lines to fit the terminal, and removes its colors if they are disabled.
     pub(crate) fn apply(self, text: String) -> String {
+        self.color(super::wrap::fit(text))
+    }
+
+    /// Only removes the colors if they are disabled, for text that must keep its lines.
+    pub(crate) fn color(self, text: String) -> String {
         if self.has_colors { text } else { strip(&text) }
     }
 }

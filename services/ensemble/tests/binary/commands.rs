@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 
 use rustix::process::Signal;
@@ -128,12 +129,17 @@ fn option_that_a_command_ignores_is_an_error() {
 }
 
 #[test]
-fn closed_pipe_and_ctrl_c_exit_with_an_error_code() {
+fn closed_pipe_and_ctrl_c_end_a_command_as_they_end_a_unix_tool() {
     let sandbox = Sandbox::new();
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    drop(reader);
-    let status = sandbox.command(&["overlay", "graph"]).stdout(writer).status().expect("started");
-    assert_eq!(status.code(), Some(141));
+    for (words, code) in
+        [(&["overlay", "graph"][..], 141), (&["list"], 141), (&["raft", "get", "k"], 1)]
+    {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = sandbox.command(words);
+        command.stderr(writer.try_clone().expect("a copy")).stdout(writer);
+        assert_eq!(command.status().expect("started").code(), Some(code), "{words:?}");
+    }
 
     // The server responds to the first of two numbers, and Ctrl-C ends the wait for the second.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -146,7 +152,7 @@ fn closed_pipe_and_ctrl_c_exit_with_an_error_code() {
     let mut responses = BufReader::new(client.stdout.take().expect("piped")).lines();
     assert_eq!(responses.next().expect("a line").expect("text"), "7 is prime");
     send(client.id(), Signal::INT);
-    assert_eq!(client.wait().expect("it ends").code(), Some(130));
+    assert_eq!(client.wait().expect("it ends").signal(), Some(Signal::INT.as_raw()));
 }
 
 #[test]

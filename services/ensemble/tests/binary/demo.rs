@@ -13,12 +13,15 @@ fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
     let output = sandbox.wait_for_output("kill overlay-e");
     let (introduction, _) = output.split_once("kill overlay-e").expect("it was printed");
     let console = format!("Console: http://127.0.0.1:{}/", sandbox.console[0]);
-    for expected in ["D on host 1", "F on host 2", "0/200", "10 equal responses", &console] {
+    for expected in ["D on host 1", "F on host 2", "6 processes", "overlay test", &console] {
         assert!(introduction.contains(expected), "no {expected} in:\n{introduction}");
     }
     assert!(introduction.contains("/#/lessons"), "{introduction}");
     assert!(!introduction.contains(" 0.000 ms"), "{introduction}");
-    assert!(introduction.lines().count() <= 40, "{introduction}");
+    // It fits the default terminal, even if the program's path is `target/debug/ensemble`.
+    let screen = introduction.replace(env!("CARGO_BIN_EXE_ensemble"), "target/debug/ensemble");
+    assert!(screen.lines().count() < 24, "{screen}");
+    assert!(screen.lines().all(|line| line.chars().count() <= 80), "{screen}");
     // In a second terminal, it uses the cluster that is running.
     assert!(sandbox.succeed(&[]).contains("F on host 2"));
     sandbox.succeed(&["kill", "overlay-f", "--for", "300"]);

@@ -89,6 +89,19 @@ fn log_directory_that_no_test_has_created_is_left_alone() {
 }
 
 #[test]
+fn file_that_nodes_write_beside_a_program_elsewhere_gets_a_warning() {
+    let elsewhere = tempfile::tempdir().unwrap();
+    let shell = elsewhere.path().join("sh");
+    assert!(
+        std::process::Command::new("cp").arg("/bin/sh").arg(&shell).status().unwrap().success()
+    );
+    let sandbox =
+        sandbox(&format!("echo run >>{}.state; receive; reply; echo_all", shell.display()));
+    let text = run(&sandbox, &format!("--rate 50 --bin {}", shell.display()), 0);
+    assert!(text.contains("sh.state has changed during the test"), "{text}");
+}
+
+#[test]
 fn correct_node_passes_and_leaves_a_report_its_log_and_its_files() {
     let sandbox = sandbox("echo started >&2; echo run >>state; receive; reply; echo_all");
     let text = run(&sandbox, "--rate 50 --nodes n7 --log-stderr --test-count 2", 0);

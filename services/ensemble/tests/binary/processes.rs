@@ -29,7 +29,8 @@ fn ctrl_c_stops_all_services() {
     }
     let page = format!("Console: http://127.0.0.1:{}/\n", sandbox.console[0]);
     let next = ["Try next:", "overlay forward hello", "kill overlay-e"];
-    for expected in [&["7 services are healthy after", &page], &next[..]].concat() {
+    for expected in [&["6 processes and the console are healthy after", &page], &next[..]].concat()
+    {
         sandbox.wait_for_output(expected);
     }
 
@@ -204,7 +205,7 @@ async fn up_waits_for_a_port_of_an_outgoing_connection() {
 fn detached_topology_runs_until_down() {
     let mut sandbox = Sandbox::new();
     let output = sandbox.succeed(&["up", "--detach"]);
-    assert!(output.contains("7 services are healthy after"), "{output}");
+    assert!(output.contains("6 processes and the console are healthy after"), "{output}");
     sandbox.wait_until_healthy();
     let ps = sandbox.ps();
     assert_eq!(ps["profiles"][0], "overlay");

@@ -53,7 +53,7 @@ fn commands_run_one_at_a_time_in_the_order_of_arrival_despite_a_new_leader() {
     // The third one now has to wait for the first one.
     let mut second = contenders.remove(1);
     second.signal(Signal::INT);
-    assert_eq!(second.exit_code(), Some(130));
+    assert_eq!(second.exit_code(), None);
     let leader = cluster.succeed(&["leader"]).trim().parse().unwrap();
     cluster.nodes.kill(leader);
     wait_for_contenders(&cluster, 3);

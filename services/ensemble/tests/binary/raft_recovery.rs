@@ -101,10 +101,12 @@ fn terminated_backup_leaves_no_temporary_file() {
     let directory = cluster.sandbox.path().join("backups");
     fs::create_dir(&directory).unwrap();
     let files = || fs::read_dir(&directory).unwrap().count();
-    let mut backup = Process::spawn(&mut cluster.command(&["backup", "backups/file"]));
-    eventually("the temporary file", || (files() == 1).then_some(()));
-    backup.signal(Signal::TERM);
-    assert_eq!((backup.exit_code(), files()), (Some(130), 0));
+    for signal in [Signal::TERM, Signal::HUP] {
+        let mut backup = Process::spawn(&mut cluster.command(&["backup", "backups/file"]));
+        eventually("the temporary file", || (files() == 1).then_some(()));
+        backup.signal(signal);
+        assert_eq!((backup.exit_code(), files()), (None, 0));
+    }
 }
 
 #[test]

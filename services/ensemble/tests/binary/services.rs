@@ -140,12 +140,12 @@ fn start_of_a_service_that_is_still_stopping_takes_effect_afterwards() {
 #[test]
 fn up_adds_services_to_a_running_topology() {
     let mut sandbox = two_profiles();
-    assert!(sandbox.succeed(&["up", "--detach"]).contains("one: 1 service is healthy after"));
+    assert!(sandbox.succeed(&["up", "--detach"]).contains("one: 1 process is healthy after"));
     let before = sandbox.pids();
     assert!(sandbox.succeed(&["up"]).contains("one is already running"));
     // In the foreground, Ctrl-C stops only the added services.
     let second = sandbox.start(&["two"]);
-    let output = sandbox.wait_for_output("two: 1 service is healthy after");
+    let output = sandbox.wait_for_output("two: 1 process is healthy after");
     assert!(output.contains("pink | "), "its log is missing: {output}");
     assert_eq!(sandbox.ps()["profiles"], serde_json::json!(["one", "two"]));
     send(second, Signal::INT);

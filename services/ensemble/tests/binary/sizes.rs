@@ -73,7 +73,7 @@ fn raft_keeps_its_settings_and_its_size() {
     let error = sandbox.fail(&words("up raft --nodes 5"), 1);
     assert!(error.contains("data for 3 nodes") && error.contains("down raft --volumes"), "{error}");
     sandbox.set("RAFT_CLUSTER", "lab");
-    assert!(sandbox.succeed(&words("up raft --detach")).contains("4 services are healthy"));
+    assert!(sandbox.succeed(&words("up raft --detach")).contains("3 processes and the console"));
     assert_eq!(sandbox.succeed(&words("raft --timeout=60 get city")), "Kazan");
 }
 
@@ -97,7 +97,7 @@ fn interrupted_change_is_finished_by_up_and_by_the_same_difference() {
     send(scale, Signal::KILL);
     send(paused, Signal::CONT);
     sandbox.succeed(&["down"]);
-    assert!(sandbox.succeed(&words("up raft --detach")).contains("3 services are healthy"));
+    assert!(sandbox.succeed(&words("up raft --detach")).contains("2 processes and the console"));
 
     // This is what `scale raft -2 --force` stores after the first of its two nodes has left.
     sandbox.succeed(&["down"]);

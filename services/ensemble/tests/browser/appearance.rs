@@ -10,8 +10,8 @@ use crate::cluster::Topology;
 use crate::page::Page;
 use crate::sandbox::eventually;
 
-/// Returns the texts whose contrast is too low. The background of a text in an SVG is the first
-/// shape under its center.
+/// Returns the texts and lines whose contrast is too low. The background of a text in an SVG is the
+/// first shape under its center.
 const LOW_CONTRAST: &str = include_str!("contrast.js");
 /// The script of axe-core, which `scripts/tools` installs.
 const AXE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/axe.min.js");
@@ -22,7 +22,7 @@ const SCREENS: [(u32, u32); 3] = [(360, 740), (1400, 900), (3840, 2160)];
 const WINDOWS: [(u32, u32); 3] = [(1280, 650), (1536, 730), (1920, 950)];
 /// Returns the nodes of which a part is cut off, and the output of commands if it is out of sight.
 const CUT_OFF: &str = include_str!("cut_off.js");
-/// Returns the labels that are too small, and the colors that mislead.
+/// Returns the labels that are too small, the colors that mislead, and the wires that dangle.
 pub(crate) const MISDRAWN: &str = include_str!("drawing.js");
 
 /// A command of each system, and a part of its output.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use chassis::client::CallError;
 use chassis::client::channel::{Connector, describe, is_address};
 use chassis::platform::{StopSignal, StopSignals};
+use chassis::terminal::decode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -172,6 +173,8 @@ pub struct Session {
     frontend: Arc<dyn Frontend>,
     output: mpsc::Sender<Output>,
     interrupt: Arc<Interrupt>,
+    /// For each [`OutputStream`], the beginning of a character that its last chunk has cut off.
+    tails: Mutex<[Vec<u8>; 2]>,
 }
 
 impl Session {
@@ -180,16 +183,11 @@ impl Session {
         output: mpsc::Sender<Output>,
         interrupt: Arc<Interrupt>,
     ) -> Self {
-        Self { frontend, output, interrupt }
+        Self { frontend, output, interrupt, tails: Mutex::default() }
     }
 
-    /// Waits for the first Ctrl-C. Unless this is awaited, it aborts the command at once.
-    pub async fn ctrl_c(&self) {
-        self.interrupt.requested().await;
-    }
-
-    /// Waits for the first Ctrl-C, or for SIGTERM. Unless this is awaited, either one aborts the
-    /// command at once.
+    /// Waits for the first Ctrl-C, or for SIGTERM or SIGHUP. Unless this is awaited, each of them
+    /// aborts the command at once.
     pub async fn interrupted(&self) {
         let terminated = async {
             let mut signals = self.frontend.stop_signals()?;
@@ -197,7 +195,7 @@ impl Session {
             Some(())
         };
         tokio::select! {
-            () = self.ctrl_c() => (),
+            () = self.interrupt.requested() => (),
             Some(()) = terminated => (),
         }
     }
@@ -229,7 +227,7 @@ impl Session {
 
     /// Sends the output of a process.
     pub async fn write(&self, bytes: Vec<u8>, stream: OutputStream) {
-        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let text = decode(&mut self.tails.lock().expect("not poisoned")[stream as usize], &bytes);
         let name = if stream == OutputStream::Stderr { "error" } else { "output" };
         let json = serde_json::value::to_raw_value(&json!({ name: text }));
         let json = json.expect("texts serialize to JSON");

@@ -25,6 +25,8 @@ pub fn strip(text: &str) -> String {
 #[derive(Debug)]
 pub struct Table {
     rows: Vec<Vec<Cell>>,
+    /// The columns that a narrow terminal can do without, the least important one first.
+    optional: Vec<usize>,
 }
 
 /// A text in a table.
@@ -50,7 +52,17 @@ impl<T: Display> From<T> for Cell {
 impl Table {
     /// A table with these column names and no rows.
     pub fn new<const N: usize>(heading: [&str; N]) -> Self {
-        Self { rows: vec![heading.map(|text| Cell::painted(text, Color::BrightBlack)).into()] }
+        let heading = heading.map(|text| Cell::painted(text, Color::BrightBlack));
+        Self { rows: vec![heading.into()], optional: Vec::new() }
+    }
+
+    /// Names the columns to leave out, in this order, while the table is wider than the terminal.
+    /// Output to a pipe always has all columns.
+    #[must_use]
+    pub fn optional<const N: usize>(self, names: [&str; N]) -> Self {
+        let position = |name| self.rows[0].iter().position(|cell| cell.text == name);
+        let optional = names.map(|name| position(name).expect("the table has this column"));
+        Self { optional: optional.into(), ..self }
     }
 
     /// Adds a row. A line break in a cell becomes a space.
@@ -58,28 +70,42 @@ impl Table {
         let one_line = |cell: Cell| Cell { text: cell.text.replace('\n', " "), ..cell };
         self.rows.push(cells.map(one_line).into());
     }
+
+    fn fit(&self, width: usize) -> String {
+        let fits = |text: &String| strip(text).lines().all(|line| line.chars().count() <= width);
+        let mut layouts =
+            (0..self.optional.len()).map(|count| self.without(&self.optional[..count]));
+        layouts.find(fits).unwrap_or_else(|| self.without(&self.optional))
+    }
+
+    fn without(&self, columns: &[usize]) -> String {
+        let rows = self.rows.iter().map(|row| {
+            // A short row ends with the reason why its other cells are missing.
+            let reason = (row.len() < self.rows[0].len()).then(|| row.len().saturating_sub(1));
+            let is_shown = |index: &usize| !columns.contains(index) || reason == Some(*index);
+            (0..row.len()).filter(is_shown).map(|index| &row[index]).collect()
+        });
+        let rows: Vec<Vec<_>> = rows.collect();
+        let mut layout = comfy_table::Table::new();
+        layout.load_style(comfy_table::presets::NOTHING);
+        layout.add_rows(rows.iter().map(|row| row.iter().map(|cell| &cell.text)));
+        for column in layout.column_iter_mut() {
+            column.set_padding((0, 2));
+        }
+        let lines = layout.lines().zip(&rows).map(|(line, row)| paint_cells(line.trim_end(), row));
+        lines.collect::<Vec<_>>().join("\n")
+    }
 }
 
 impl Display for Table {
     /// Without a line break after the last row.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut layout = comfy_table::Table::new();
-        layout.load_style(comfy_table::presets::NOTHING);
-        layout.add_rows(self.rows.iter().map(|row| row.iter().map(|cell| &cell.text)));
-        for column in layout.column_iter_mut() {
-            column.set_padding((0, 2));
-        }
-        let mut rows = self.rows.iter();
-        let lines = layout.lines().map(|line| {
-            let cells = rows.next().map_or(&[][..], Vec::as_slice);
-            paint_cells(line.trim_end(), cells)
-        });
-        f.write_str(&lines.collect::<Vec<_>>().join("\n"))
+        f.write_str(&self.fit(chassis::platform::terminal_width().unwrap_or(usize::MAX)))
     }
 }
 
 /// Adds the colors of its cells to a line after the layout, which would count them as text.
-fn paint_cells(mut line: &str, cells: &[Cell]) -> String {
+fn paint_cells(mut line: &str, cells: &[&Cell]) -> String {
     let mut painted = String::new();
     for Cell { text, color } in cells.iter().filter(|cell| !cell.text.is_empty()) {
         let Some((gap, rest)) = line.split_once(text) else { break };
@@ -102,6 +128,15 @@ mod tests {
         let text = table.to_string();
         assert!(text.contains("\x1b[31mred\x1b[0m  z"), "{text}");
         assert_eq!(strip(&text), "NAME    X    Y\na       1\nlonger  red  z");
+    }
+
+    #[test]
+    fn narrow_terminal_loses_optional_columns_but_no_reason() {
+        let mut table = Table::new(["A", "B", "C", "D"]).optional(["C", "B"]);
+        table.row([1.into(), 2.into(), 3.into(), 4.into()]);
+        assert_eq!(strip(&table.fit(9)), "A  B  D\n1  2  4");
+        table.row([5.into(), "down".into()]);
+        assert_eq!(strip(&table.fit(1)), "A  D\n1  4\n5  down");
     }
 
     #[test]

@@ -182,21 +182,12 @@ fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("responses serialize to JSON")
 }
 
-/// Decodes a chunk of output. `tail` keeps an incomplete last character for the next chunk.
-fn decode(tail: &mut Vec<u8>, chunk: &[u8]) -> String {
-    let mut bytes = [tail.as_slice(), chunk].concat();
-    let last = bytes.utf8_chunks().last().map(|chunk| chunk.invalid()).unwrap_or_default();
-    let is_incomplete = str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
-    let end = bytes.len() - if is_incomplete { last.len() } else { 0 };
-    *tail = bytes.split_off(end);
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 fn sse_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SseEvent {
     match event {
         Ok(Event::Output(chunk)) => {
             let name = if chunk.is_error { "error" } else { "output" };
-            let text = decode(&mut tails[usize::from(chunk.is_error)], &chunk.data);
+            let text =
+                chassis::terminal::decode(&mut tails[usize::from(chunk.is_error)], &chunk.data);
             SseEvent::default().event(name).data(to_json(&text))
         }
         Ok(Event::Task(task)) => {
@@ -302,14 +293,4 @@ pub(super) async fn drain(State(api): State<Api>, Path(name): Path<String>) -> H
 pub(super) async fn resume(State(api): State<Api>, Path(name): Path<String>) -> HandlerResult {
     api.master.change(name, |txn, name| Box::pin(txn.drain(name, false))).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn character_split_across_chunks_arrives_whole() {
-        let mut tail = Vec::new();
-        let chunks = [&b"a\xe2"[..], b"\x82", b"\xac\xff"];
-        assert_eq!(chunks.map(|chunk| super::decode(&mut tail, chunk)), ["a", "", "€\u{fffd}"]);
-    }
 }

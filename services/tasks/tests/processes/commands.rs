@@ -25,6 +25,11 @@ async fn run_behaves_like_a_local_command() {
     assert_eq!(list.json[0].as_array().unwrap().len(), 4, "{list:?}");
     assert!(shell.succeed("show 1").await.text.starts_with("task 1 succeeded\n"));
     assert!(shell.succeed("workers").await.text.contains("worker-1"));
+    // The chunks of this output end in the middle of characters.
+    let text = "日本語".repeat(50_000);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, &text).unwrap();
+    assert!(shell.succeed(&format!("run -- cat {}", file.path().display())).await.text == text);
     for line in ["cancel 9999", "retry 9999"] {
         assert_eq!(shell.fail(line, 1).await, "there is no task 9999");
     }

@@ -72,7 +72,8 @@ fn table(context: &Context<'_>, snapshot: &RingSnapshot) -> Table {
         "REPLICAS",
         "READY",
         "MEMBERS",
-    ]);
+    ])
+    .optional(["#", "MEMBERS", "REPLICAS", "PREDECESSOR"]);
     let label = |peer| label(context, snapshot, peer);
     for (number, node) in (1..).zip(&snapshot.nodes) {
         let name = node.identity().map_or_else(|| node.address.clone(), |peer| context.name(peer));

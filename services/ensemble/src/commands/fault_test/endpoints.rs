@@ -15,6 +15,7 @@ use super::output::Output;
 use super::show::ProgressDisplay;
 use super::{Interruption, Options, excuse_lateness};
 use crate::supervisor::stop_signals;
+use crate::terminal::notify;
 
 /// The default of `--for`.
 pub(super) const LENGTH: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ pub(super) async fn test(
     let deadline = Duration::from_secs_f64(OPERATION_TIMEOUT);
     let endpoints = Arc::new(Endpoints::new(addresses, connector, deadline));
     for warning in (test.probe)(endpoints.clone()).await.map_err(|error| anyhow!("{error}"))? {
-        eprintln!("ensemble: {warning}");
+        notify!("{warning}");
     }
     output.remove_previous_run()?;
     let command = (test.clean_up_command)(&endpoints);
@@ -40,11 +41,8 @@ pub(super) async fn test(
     let interruption = Interruption::listen(stop_signals()?, "removing the test data", remedy);
     let interrupted = interruption.wait();
     let monitor = Monitor::start().context("cannot start a thread")?;
-    eprintln!(
-        "ensemble: the test writes only under {}/ and deletes that data afterward",
-        endpoints.run
-    );
-    eprintln!("ensemble: this test does not inject faults, so inject your own now");
+    notify!("the test writes only under {}/ and deletes that data afterward", endpoints.run);
+    notify!("this test does not inject faults, so inject your own now");
     let display = ProgressDisplay::new(plan.seed, plan.length, plan.clients);
     let on_progress = |progress| display.show(progress);
     let test_run = fault_test::run_at_endpoints(test, endpoints, plan, on_progress, interrupted);

@@ -12,6 +12,7 @@ use fault_test::{CheckOptions, HistoryFile, TestRun, check_file};
 use super::output::Output;
 use super::show;
 use crate::context::Context;
+use crate::terminal::notify;
 
 /// The maximum size of a file, in MiB.
 const SIZE_LIMIT_MIB: u64 = 512;
@@ -62,7 +63,7 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
         checked.with_context(|| name.clone())?;
     if !other_names.is_empty() {
         let other_names = Vec::from_iter(other_names).join(", ");
-        eprintln!("ensemble: these operations are not checked: {other_names}");
+        notify!("these operations are not checked: {other_names}");
     }
     let ended_us = history.operations.iter().map(|operation| operation.ended_us).max().unwrap_or(0);
     let test_run =

@@ -10,6 +10,7 @@ use command::{Cell as TableCell, Color, INCONCLUSIVE, Table, VIOLATED, paint};
 use fault_test::{Fault, Figure, Progress, TestRun, Verdict};
 use tokio::time::Instant;
 
+use crate::terminal::notify;
 use crate::terminal::time::short;
 
 /// Shows the progress on standard error.
@@ -28,7 +29,7 @@ impl ProgressDisplay {
             None => "until every guarantee is checked".to_owned(),
         };
         let subject = if clients == 1 { "client runs" } else { "clients run" };
-        eprintln!("ensemble: {clients} {subject} {until}; seed {seed}");
+        notify!("{clients} {subject} {until}; seed {seed}");
         let is_terminal = io::stderr().is_terminal();
         Self { started: Instant::now(), length, is_terminal, has_status: Cell::new(false) }
     }

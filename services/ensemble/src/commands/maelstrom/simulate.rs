@@ -100,7 +100,7 @@ impl Test {
         let mut early_end = String::new();
         if is_out_of_time {
             early_end = format!(
-                "\nShrinking ran out of time after {limit} s; raise --shrink-limit to try more runs."
+                "\nShrinking ran out of time after {limit} s; raise --shrink-limit to go on."
             );
         }
         let Some(trial) = trial else {

@@ -12,7 +12,7 @@ use chassis::Environment;
 use chassis::Tls;
 use chassis::advice::{self, ROLE_COMMAND, Runtime};
 use chassis::client::channel::{Connector, is_address};
-use chassis::platform::StopSignals;
+use chassis::platform::{StopSignals, ctrl_c};
 use clap::{ArgMatches, Args};
 use command::{
     Cache, Certs, Commands, Frontend, INTERRUPTED, Node, Output, OutputStream, Program, Response,
@@ -23,6 +23,8 @@ use tokio_stream::StreamExt as _;
 use crate::cluster::{by_hand, containers};
 use crate::context::Context;
 use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::stop_signals;
+use crate::terminal::notify;
 use crate::terminal::palette::Palette;
 
 /// The deadline of a request, unless the user sets another.
@@ -197,7 +199,7 @@ impl Terminal {
             }
         };
         let parts: Vec<_> = message.split('`').map(complete).collect();
-        eprintln!("ensemble: {}", advice::adapt(&parts.join("`")));
+        notify!("{}", advice::adapt(&parts.join("`")));
     }
 }
 
@@ -262,7 +264,7 @@ impl Frontend for Terminal {
     }
 
     fn stop_signals(&self) -> Option<StopSignals> {
-        if self.is_shell { None } else { StopSignals::listen().ok() }
+        if self.is_shell { None } else { stop_signals().ok() }
     }
 
     fn start_program(
@@ -345,7 +347,7 @@ impl Printer {
         loop {
             let output = tokio::select! {
                 output = running.next() => output,
-                _ = tokio::signal::ctrl_c() => {
+                () = ctrl_c() => {
                     if running.interrupt() {
                         continue;
                     }
@@ -415,7 +417,9 @@ impl Printer {
                 }
             }
             _ => {
-                let line = format!("{}\n", self.palette.apply(response.text.clone()));
+                // A line break must not appear to be part of a value.
+                let show = if response.value.is_some() { Palette::color } else { Palette::apply };
+                let line = format!("{}\n", show(self.palette, response.text.clone()));
                 chassis::terminal::Output.write_all(line.as_bytes())?;
             }
         }

@@ -4,11 +4,13 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use chassis::platform::ctrl_c;
 use command::{Commands, INTERRUPTED};
 
 use super::frontend::{Options, Terminal};
 use super::words::split_line;
 use crate::terminal::line_reader::LineReader;
+use crate::terminal::notify;
 
 /// Runs commands until `exit` or the end of the input. Returns the exit code.
 pub(super) async fn run(
@@ -30,13 +32,13 @@ pub(super) async fn run(
         let line = tokio::select! {
             line = reader.read(&prompt) => line?,
             // After the first command, Ctrl-C no longer kills the process automatically.
-            _ = tokio::signal::ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
+            () = ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
         };
         let Some(line) = line else { return Ok(code) };
         let words = match split_line(&definition, &line) {
             Ok(words) => words,
             Err(error) => {
-                eprintln!("ensemble: {error}");
+                notify!("{error}");
                 code = 1;
                 continue;
             }
@@ -52,7 +54,7 @@ pub(super) async fn run(
                     Ok(()) => prompt = address,
                     // The next lines of a script would go to the wrong node.
                     Err(error) if is_script => return Err(io::Error::other(error)),
-                    Err(error) => eprintln!("ensemble: {error}"),
+                    Err(error) => notify!("{error}"),
                 }
                 continue;
             }

@@ -25,6 +25,7 @@ use crate::supervisor::preflight;
 use crate::supervisor::state::{State, StateDirectory, SystemConfig};
 use crate::supervisor::stop_signals;
 use crate::supervisor::summary::summary;
+use crate::terminal::notify;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new supervisor may take to write its state.
@@ -106,8 +107,8 @@ fn check_config(context: &Context, state: &State) -> Result<()> {
 /// Says that `--detach` cannot make services outlive the command that runs their cluster.
 fn warn_about_foreground(arguments: &Arguments, state: &State) {
     if arguments.detach && state.is_foreground {
-        eprintln!(
-            "ensemble: these services belong to a cluster that runs in the foreground of another \
+        notify!(
+            "these services belong to a cluster that runs in the foreground of another \
              terminal (process {}), and they stop when it does. To avoid that, stop it there, and \
              start every system with --detach.",
             state.pid
@@ -218,7 +219,7 @@ impl<'a> AddedServices<'a> {
             }
             logs::show(logs::read_merged(&mut logs, usize::MAX)?, false, palette)?;
             let Some(state) = self.state().await? else {
-                eprintln!("ensemble: the cluster has stopped, including these services");
+                notify!("the cluster has stopped, including these services");
                 return Ok(ExitCode::SUCCESS);
             };
             if state.services.iter().all(|service| service.state.is_over()) {

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::supervisor::preflight;
 use crate::supervisor::state::{LOCK_FILE, PID_FILE, StateDirectory};
+use crate::terminal::notify;
 
 const MARKER: &str = "temporary";
 
@@ -52,7 +53,7 @@ impl Drop for Temporary {
         if let Err(error) =
             clear(directory).and_then(|()| Ok(fs::remove_dir_all(directory.path())?))
         {
-            eprintln!("ensemble: cannot clean up {}: {error:#}", directory.path().display());
+            notify!("cannot clean up {}: {error:#}", directory.path().display());
         }
     }
 }

@@ -42,6 +42,17 @@ impl Write for Output {
     }
 }
 
+/// Decodes a chunk of a process's output. `tail` keeps an incomplete last character for the next
+/// chunk of the same stream.
+pub fn decode(tail: &mut Vec<u8>, chunk: &[u8]) -> String {
+    let mut bytes = [tail.as_slice(), chunk].concat();
+    let last = bytes.utf8_chunks().last().map(|chunk| chunk.invalid()).unwrap_or_default();
+    let is_incomplete = str::from_utf8(last).is_err_and(|error| error.error_len().is_none());
+    let end = bytes.len() - if is_incomplete { last.len() } else { 0 };
+    *tail = bytes.split_off(end);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
 /// Returns the control sequences (ECMA-48) that insert a line above the cursor, one row at a time.
 fn insert_above_cursor(line: &str, width: usize) -> String {
     // Scroll if the cursor is in the last row, save its position, and push its row down.
@@ -72,6 +83,13 @@ fn insert_above_cursor(line: &str, width: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn character_split_across_chunks_arrives_whole() {
+        let mut tail = Vec::new();
+        let chunks = [&b"a\xe2"[..], b"\x82", b"\xac\xff"];
+        assert_eq!(chunks.map(|chunk| decode(&mut tail, chunk)), ["a", "", "€\u{fffd}"]);
+    }
 
     /// A row that the terminal wraps by itself would overwrite the line being typed.
     #[test]

@@ -111,8 +111,8 @@ fn explain(result: &str, operation: Operation) -> String {
             [count(lines, "line"), count(words, "word"), count(bytes, "byte")].join(", ")
         }
         (Operation::Process, _) if result.contains("-processed") => format!(
-            "{result}\nA process adds \"NAME|\" when it forwards the request, and \
-             \"NAME-processed\" when it is done."
+            "{result}\nA process adds \"NAME|\" when it forwards, and \"NAME-processed\" \
+             when it is done."
         ),
         (Operation::Process | Operation::WordCount | Operation::Digest, _) => result.to_owned(),
     }

@@ -130,7 +130,8 @@ fn table(states: &[State]) -> String {
         "REJECTED",
         "MEAN",
         "NEIGHBORS",
-    ]);
+    ])
+    .optional(["ADDRESS", "MEAN"]);
     for (Node { id, address, .. }, metrics) in states {
         let metrics = match metrics {
             Ok(Load::Native(metrics)) => metrics,

@@ -111,7 +111,7 @@ async fn backup(
     stale: bool,
 ) -> Result<(), Failure> {
     let path = session.local_path(path)?;
-    // Without a handler, SIGTERM would leave the temporary file behind.
+    // Without a handler, a signal would leave the temporary file behind.
     let writer = tokio::select! {
         biased;
         () = session.interrupted() => return Err(Failure::silent(INTERRUPTED)),

@@ -208,7 +208,8 @@ fn table(rows: &[Row]) -> String {
     let mut table = Table::new([
         "NODE", "ADDRESS", "ROLE", "TERM", "LAST", "COMMIT", "APPLIED", "SNAPSHOT", "REVISION",
         "KEYS",
-    ]);
+    ])
+    .optional(["SNAPSHOT", "ADDRESS"]);
     for Row { node, address, status, error, .. } in rows {
         let node = node.map_or_else(|| "-".into(), |id| id.to_string());
         match status {

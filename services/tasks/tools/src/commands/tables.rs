@@ -34,7 +34,8 @@ fn duration(task: &Task) -> String {
 }
 
 pub(super) fn tasks(tasks: &[Task]) -> String {
-    let mut table = Table::new(["ID", "STATE", "EXIT", "WORKER", "STARTED", "TOOK", "COMMAND"]);
+    let mut table = Table::new(["ID", "STATE", "EXIT", "WORKER", "STARTED", "TOOK", "COMMAND"])
+        .optional(["STARTED"]);
     for task in tasks {
         table.row([
             task.id.into(),
@@ -108,7 +109,8 @@ pub(super) fn workers(workers: &[Worker]) -> String {
 }
 
 pub(super) fn schedules(schedules: &[Schedule]) -> String {
-    let mut table = Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]);
+    let mut table =
+        Table::new(["SCHEDULE", "WHEN", "ZONE", "NEXT", "LAST RUNS", "COMMAND"]).optional(["ZONE"]);
     for schedule in schedules {
         let next = if schedule.paused {
             Cell::painted("paused", Color::Yellow)

@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::fs::OFlags;
@@ -24,13 +25,16 @@ use crate::base::settings::Environment;
 /// The shell for command lines.
 pub const SHELL: &str = "/bin/sh";
 
+/// The name of the first stop signal that this process has handled.
+static STOP_SIGNAL: OnceLock<&str> = OnceLock::new();
+
 /// The name of this machine, container or pod.
 pub(crate) fn host_name(_: &Environment) -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 /// Returns the number of columns, if standard output is a terminal that can insert lines.
-pub(crate) fn terminal_width() -> Option<usize> {
+pub fn terminal_width() -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok()?;
     (size.ws_col > 0).then_some(size.ws_col.into())
 }
@@ -70,11 +74,28 @@ impl StopSignals {
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
-            _ = self.interrupt.recv() => StopSignal::Interrupt,
-            _ = self.terminate.recv() => StopSignal::Terminate,
-            _ = hang_up => StopSignal::Terminate,
-        }
+        let (name, signal) = tokio::select! {
+            _ = self.interrupt.recv() => ("INT", StopSignal::Interrupt),
+            _ = self.terminate.recv() => ("TERM", StopSignal::Terminate),
+            _ = hang_up => ("HUP", StopSignal::Terminate),
+        };
+        let _ = STOP_SIGNAL.set(name);
+        signal
+    }
+}
+
+/// Waits for Ctrl-C, and leaves the other stop signals alone.
+pub async fn ctrl_c() {
+    let _ = tokio::signal::ctrl_c().await;
+    let _ = STOP_SIGNAL.set("INT");
+}
+
+/// Lets the stop signal that this process has handled, if any, end it after all. Only then does a
+/// shell leave the loop or the script that has started the process.
+pub fn raise_stop_signal() {
+    // No safe call restores a signal's default action, but `exec` does.
+    if let Some(name) = STOP_SIGNAL.get() {
+        let _ = Command::new(SHELL).args(["-c", &format!("kill -s {name} $$")]).env_clear().exec();
     }
 }
 

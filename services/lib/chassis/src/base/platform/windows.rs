@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use tokio::net::TcpSocket;
 use tokio::signal::windows::{
-    CtrlBreak, CtrlC, CtrlClose, CtrlLogoff, CtrlShutdown, ctrl_break, ctrl_c, ctrl_close,
-    ctrl_logoff, ctrl_shutdown,
+    CtrlBreak, CtrlC, CtrlClose, CtrlLogoff, CtrlShutdown, ctrl_break, ctrl_close, ctrl_logoff,
+    ctrl_shutdown,
 };
 use win32job::{ExtendedLimitInfo, Job};
 use winsafe::{HPROCESS, co};
@@ -37,7 +37,7 @@ pub(crate) fn host_name(environment: &Environment) -> String {
 }
 
 /// Returns `None`, because a console window may not understand the codes that insert lines.
-pub(crate) fn terminal_width() -> Option<usize> {
+pub fn terminal_width() -> Option<usize> {
     None
 }
 
@@ -56,7 +56,7 @@ impl StopSignals {
     /// Ctrl-C, the process has about five seconds to exit.
     pub fn listen() -> io::Result<Self> {
         Ok(Self {
-            interrupt: ctrl_c()?,
+            interrupt: tokio::signal::windows::ctrl_c()?,
             break_key: ctrl_break()?,
             close: ctrl_close()?,
             log_off: ctrl_logoff()?,
@@ -80,6 +80,14 @@ impl StopSignals {
         }
     }
 }
+
+/// Waits for Ctrl-C, and leaves the other requests to stop alone.
+pub async fn ctrl_c() {
+    let _ = tokio::signal::ctrl_c().await;
+}
+
+/// Does nothing, because Windows reports Ctrl-C only through the exit code.
+pub fn raise_stop_signal() {}
 
 /// Shields a new process from the signals of this terminal, such as Ctrl-C and hang-up.
 pub fn detach_from_terminal(command: &mut Command) {
