@@ -89,6 +89,9 @@ def test_raft_and_chord_run_with_the_commands_of_the_first_readme(namespace):
     namespace.delete()
     assert FIRST_COMMANDS
     run(namespace, FIRST_COMMANDS)
+    for system, port in [("raft", 50071), ("chord", 50081)]:
+        forward = f"kubectl --namespace ensemble port-forward service/{system} {port}"
+        run(namespace, [forward, f"ensemble {system} --endpoints 127.0.0.1:{port} put key value"])
 
 
 @pytest.mark.parametrize("title", SECTIONS, ids=lambda title: title.lower().replace(" ", "-"))

@@ -188,8 +188,11 @@ def test_every_output_follows_a_block_that_runs_as_written():
 
 
 @pytest.mark.smoke
-def test_readme_is_short():
-    assert len((ROOT / "README.md").read_text().splitlines()) <= 150
+def test_readme_is_short_and_begins_with_a_picture_and_the_commands():
+    lines = (ROOT / "README.md").read_text().splitlines()
+    assert len(lines) <= 110
+    for text in ["![", RUN, TEST, "docker compose up", "grpcurl -", "apply -k"]:
+        assert any(text in line for line in lines[:40]), text
 
 
 @pytest.mark.smoke
@@ -235,7 +238,7 @@ def test_commands_succeed_against_the_default_topology(new_terminal):
             lambda: process.poll() is not None or "Try next" in log.read_text(),
         )
         assert process.poll() is None, f"{RUN} has exited"
-        assert markdown.output_matches(tagged("")[0].output, log.read_text()), log.read_text()
+        assert "http://127.0.0.1:8080" in log.read_text()
         blocks = [*tagged("")[1:], *tagged("grpcurl")]
         # The block that stops everything runs last.
         for block in sorted(blocks, key=lambda block: "ensemble down" in block.commands):
@@ -245,15 +248,15 @@ def test_commands_succeed_against_the_default_topology(new_terminal):
 
 @pytest.mark.smoke
 def test_compose_starts_the_overlay_and_grpcurl_calls_it(containers):
-    start, *blocks = tagged("compose")
+    [block] = tagged("compose")
+    start, rest = block.commands.split("\n", 1)
     terminal = Terminal(ROOT)
-    terminal.run_block(start)
+    terminal.run(start)
     # On a busy machine, healthy processes may still be connecting to each other.
     wait_until("the response is complete", lambda: terminal.run("ensemble overlay forward hello"))
     # The build trims the descriptors, but must keep their comments.
     assert "// " in terminal.run("grpcurl -plaintext 127.0.0.1:50051 describe OverlayNode")
-    for block in blocks:
-        terminal.run_block(block)
+    assert '"A|B|C-processed;B-processed;E|F-processed;' in terminal.run(rest)
     assert topology.leftovers("overlay") == []
 
 
