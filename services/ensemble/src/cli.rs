@@ -158,6 +158,11 @@ impl Cli {
                     roles::ensure_is_built(&word.to_string())?;
                 }
             }
+            // Unlike `exit`, this notices if the help can't be written.
+            if !error.use_stderr() {
+                error.print()?;
+                std::process::exit(0);
+            }
             error.exit()
         })
     }

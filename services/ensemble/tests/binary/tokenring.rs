@@ -233,3 +233,23 @@ fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
         }
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn ctrl_c_that_ends_the_command_also_ends_the_script_around_the_lock() {
+    use std::io::Write as _;
+
+    let ring = Ring::start();
+    ring.sandbox.write("inner", ": > started; while :; do :; done");
+    let ensemble = env!("CARGO_BIN_EXE_ensemble");
+    let address = ring.nodes.address(0);
+    let outer = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner; touch next");
+    let mut command = isolated("script");
+    command.args(["--quiet", "--command", &outer, "/dev/null"]).env("PATH", PATH);
+    command.current_dir(ring.sandbox.path()).stdout(std::process::Stdio::null());
+    let mut terminal = Process::spawn(command.stdin(std::process::Stdio::piped()));
+    eventually("the command runs", || ring.has_file("started").then_some(()));
+    terminal.child.stdin.as_ref().expect("a pipe").write_all(b"\x03").expect("it reads");
+    terminal.exit_code();
+    assert!(!ring.has_file("next"));
+}

@@ -441,6 +441,9 @@ impl Session {
     ///
     /// The command runs in the console, whose users must not reach its files.
     pub fn local_path<'a>(&self, path: &'a Path) -> Result<&'a Path, Failure> {
+        if path == Path::new("-") {
+            return Err(Failure::new("this command cannot use a stream").remedy("name a file"));
+        }
         let failure =
             || Failure::new("this command uses local files").remedy("run it in a terminal");
         self.frontend.is_local().then_some(path).ok_or_else(failure)

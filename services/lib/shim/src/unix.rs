@@ -445,15 +445,17 @@ impl Current {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         while matches!(waitid(WaitId::Pid(group), options), Err(Errno::INTR)) {}
         let state = self.state();
-        if let Some(terminal) = &self.terminal {
-            terminal.release(group);
-            // After SIGTERM the rest of the group has the same grace period as the command.
-            if state.stopped.is_none() {
-                let _ = kill_process_group(group, Signal::KILL);
-            }
+        let lender = self.terminal.as_ref().and_then(|terminal| terminal.release(group));
+        // After SIGTERM the rest of the group has the same grace period as the command.
+        if self.terminal.is_some() && state.stopped.is_none() {
+            let _ = kill_process_group(group, Signal::KILL);
         }
         drop(state);
         let status = child.wait()?;
+        // Ctrl-C has reached only the command, but a script that has started it must stop too.
+        if let Some(lender) = lender.filter(|_| status.signal() == Some(Signal::INT.as_raw())) {
+            let _ = kill_process_group(lender, Signal::INT);
+        }
         wait_for_group(group);
         self.state().group = None;
         let mut watchdog = self.watchdog();

@@ -164,12 +164,15 @@ async fn chat(session: &Session, client: &Client, name: &str, start: Start) -> R
             buffer.extend_from_slice(&input);
             let line_end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let end = if input.is_empty() { buffer.len() } else { line_end };
-            let text = String::from_utf8(buffer[..end].to_vec()).map_err(|_| {
-                Failure::new("the input is not UTF-8").remedy("convert it, for example with iconv")
-            })?;
+            let lines = buffer[..end].split_inclusive(|byte| *byte == b'\n');
+            let text: String = lines.map_while(|line| str::from_utf8(line).ok()).collect();
             buffer.drain(..end);
             let lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);
             author.send(&lines.collect::<Vec<_>>()).await?;
+            if text.len() < end {
+                let problem = "a line is not UTF-8, so only the lines before it were sent";
+                return Err(Failure::new(problem).remedy("convert it, for example with iconv"));
+            }
             if buffer.len() > MAX_POST_BYTES {
                 let problem = format!("a line of the input is longer than {MAX_POST_BYTES} bytes");
                 return Err(Failure::new(problem).remedy("split it, for example with fold"));

@@ -159,7 +159,11 @@ impl Lock {
         let hold = Duration::from_secs(self.hold.unwrap_or_default().into());
         tokio::select! {
             () = tokio::time::sleep(hold), if self.hold.is_some() => Ok(guard.unlock().await?),
-            () = session.interrupted() => Ok(guard.unlock().await?),
+            () = session.interrupted() => {
+                guard.unlock().await?;
+                // Without --hold, a signal is the normal way to release the lock.
+                self.hold.map_or(Ok(()), |_| Err(Failure::silent(command::INTERRUPTED)))
+            }
             reason = guard.lost() => {
                 // A stopping node waits for this.
                 let _ = guard.unlock().await;

@@ -205,9 +205,11 @@ impl Terminal {
         }
     }
 
-    /// Gives the terminal back to the caller.
-    pub(super) fn release(&self, group: Pid) {
+    /// Gives the terminal back. Returns the caller's process group if the command had the terminal.
+    pub(super) fn release(&self, group: Pid) -> Option<Pid> {
+        let was_lent = self.foreground() == Some(group);
         self.hand_over(Some(group), self.caller);
+        self.caller.filter(|_| was_lent)
     }
 
     fn foreground(&self) -> Option<Pid> {

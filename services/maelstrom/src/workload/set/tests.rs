@@ -62,7 +62,7 @@ fn node_without_a_final_read_does_not_pass() {
 #[test]
 fn rejected_and_invented_values_fail() {
     for (value, expected) in [
-        (json!(2), "2, but n0 rejected"),
+        (json!(2), "2, but the request that sent it to n0 failed"),
         (json!(u64::MAX), "which no client has sent"),
         (json!("1"), "only whole numbers"),
     ] {
