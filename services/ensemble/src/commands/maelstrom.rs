@@ -99,7 +99,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
                 notify!(
                     "warning: {} has changed during the test. If the nodes wrote it, they shared \
                      it with each other and with earlier runs, so the verdict may be wrong. Delete \
-                     it, and run the test in the program's directory, so that each node gets a copy",
+                     it, and run the test in the program's directory, where each node gets a copy",
                     path.display()
                 );
             }
