@@ -35,8 +35,13 @@ def tun_device(name: str):
 
 @contextlib.contextmanager
 def relay(routes: dict[int, int], delay: float):
-    """Passes each device's packets on to another one after `delay` seconds."""
+    """Passes each device's packets on to another one after `delay` seconds. Yields a function
+    that changes the delay."""
     loop = asyncio.new_event_loop()
+
+    def set_delay(seconds: float) -> None:
+        nonlocal delay
+        delay = seconds
 
     def carry(source: int, destination: int) -> None:
         loop.call_later(delay, os.write, destination, os.read(source, MTU))
@@ -46,7 +51,7 @@ def relay(routes: dict[int, int], delay: float):
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
     try:
-        yield
+        yield set_delay
     finally:
         loop.call_soon_threadsafe(loop.stop)
         thread.join()
@@ -95,8 +100,8 @@ def connect(addresses: dict[str, str], *, megabits: int, round_trip: float):
             cleanup.enter_context(machine(name, address, megabits))
             for name, address in addresses.items()
         )
-        with relay({first: second, second: first}, round_trip / 2):
-            yield
+        with relay({first: second, second: first}, round_trip / 2) as set_delay:
+            yield set_delay
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use testing::bench::process::{
     POLL_INTERVAL, guarded_command, poll, until_listening, until_serving,
 };
+use testing::bench::two_hosts::TwoHosts;
 use testing::bench::{baseline, etcd};
 use testing::cluster::Cluster;
 use testing::commands::Shell;
@@ -35,11 +36,17 @@ impl Ring {
     /// Starts the registry and the nodes, and waits until they agree on the ring. The nodes start
     /// one at a time, so that each gets the same id in every run.
     pub(super) async fn start(size: usize) -> anyhow::Result<Self> {
+        Self::start_on(None, size).await
+    }
+
+    /// With two hosts, the first node runs on the far one.
+    pub(super) async fn start_on(hosts: Option<&TwoHosts>, size: usize) -> anyhow::Result<Self> {
         let mut registry = Cluster::new(|cluster, ()| {
             let mut registry = command(env!("CARGO_BIN_EXE_chord-registry"));
             registry.args([cluster.address(()), BITS]).env("CHORD_DIRECTORY", cluster.directory());
             registry
         });
+        hosts.inspect(|hosts| hosts.place(&mut registry, &[()], &[]));
         let registry_address = registry.address(());
         registry.run(());
         until_serving(&registry[()], registry_address, POLL_INTERVAL).await?;
@@ -49,8 +56,12 @@ impl Ring {
             node.env("CHORD_DIRECTORY", nodes.directory().join(id.to_string()));
             node
         });
+        hosts.inspect(|hosts| hosts.place(&mut nodes, &Vec::from_iter(2..=size), &[1]));
         for id in 1..=size {
-            nodes.run(id);
+            match hosts {
+                Some(hosts) => hosts.run(&mut nodes, id)?,
+                None => nodes.run(id),
+            }
             until_serving(&nodes[id], nodes.address(id), POLL_INTERVAL).await?;
         }
         let shell = Shell::new(chord_tools::SYSTEM.commands, &nodes.running_addresses());

@@ -8,6 +8,7 @@ mod idle;
 mod restart;
 mod saves;
 mod scale;
+mod slow_node;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -42,6 +43,8 @@ enum Part {
     Finds,
     /// Saves per second and their latency, beside etcd's puts
     Saves,
+    /// Saves while one node's link gets slower and slower. Needs root
+    SlowNode,
     /// The time until a node with a full store serves again after a crash
     Restart,
     /// The rate under `ensemble up`, with and without traces
@@ -107,6 +110,7 @@ fn main() -> ExitCode {
             Part::Idle => idle::measure(schedule).await,
             Part::Finds => finds::measure(schedule).await,
             Part::Saves => saves::measure(&etcd, schedule).await,
+            Part::SlowNode => slow_node::measure(options.quick).await,
             Part::Restart => restart::measure(schedule).await,
             Part::Up => {
                 let load = async |up: &Up, time| scale::find(&up.nodes("CHORD", 6), 64, time).await;

@@ -11,7 +11,11 @@ pub mod load;
 pub mod process;
 pub mod rounds;
 pub mod scale;
+#[cfg(target_os = "linux")]
+pub mod slow_node;
 pub mod spread;
+#[cfg(target_os = "linux")]
+pub mod two_hosts;
 pub mod up;
 pub mod usage;
 

@@ -99,10 +99,14 @@ impl<Id: Copy + Debug + Ord> Cluster<Id> {
         self.addresses.get_mut().unwrap().retain(|(owner, _), _| *owner != id);
     }
 
-    /// Moves a node's main port from loopback to another IP address, for its next start.
+    /// Moves a node's main port, and the other ports that it has so far, from loopback to another IP
+    /// address, for its next start.
     pub fn move_to(&mut self, id: Id, ip: &str) {
-        let address = self.address(id).replace("127.0.0.1", ip);
-        self.addresses.get_mut().unwrap().insert((id, ""), address.leak());
+        self.address(id);
+        let addresses = self.addresses.get_mut().unwrap().iter_mut();
+        for (_, address) in addresses.filter(|((owner, _), _)| *owner == id) {
+            *address = address.replace("127.0.0.1", ip).leak();
+        }
     }
 
     /// Starts a node, after killing its previous process if there is one.

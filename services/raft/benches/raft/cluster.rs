@@ -10,6 +10,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::StatusResponse;
 use testing::bench::etcd;
 use testing::bench::process::{POLL_INTERVAL, ensure_running, guarded_command, poll};
+use testing::bench::two_hosts::TwoHosts;
 use testing::cluster::Cluster;
 use tokio::task::JoinSet;
 
@@ -69,10 +70,25 @@ impl RaftCluster {
         kind: Kind,
         delays_ms: Vec<u64>,
     ) -> anyhow::Result<Self> {
+        Self::start_on(None, cli, kind, delays_ms).await
+    }
+
+    /// With two hosts, the first of three nodes runs on the far one.
+    pub(super) async fn start_on(
+        hosts: Option<&TwoHosts>,
+        cli: &Cli,
+        kind: Kind,
+        delays_ms: Vec<u64>,
+    ) -> anyhow::Result<Self> {
         let size = delays_ms.len();
         let etcd = cli.etcd.clone();
         let launch = move |nodes: &_, id| launch(nodes, id, kind, &etcd, &delays_ms);
         let mut nodes = Cluster::new_in(&cli.data, launch);
+        if let Some(hosts) = hosts {
+            // Only the ports that exist are moved.
+            ALL_NODES.iter().for_each(|id| _ = nodes.named_address(*id, "peers"));
+            hosts.place(&mut nodes, &ALL_NODES[1..], &ALL_NODES[..1]);
+        }
         let connections = (1..=size).map(|id| (id, Connection::lazy(nodes.address(id)))).collect();
         if kind == Kind::Ours {
             // This file is our equivalent of etcd's `--initial-cluster-state new`.
@@ -82,7 +98,10 @@ impl RaftCluster {
             }
         }
         let started = Instant::now();
-        nodes.run_all(1..=size);
+        match hosts {
+            Some(hosts) => (1..=size).try_for_each(|id| hosts.run(&mut nodes, id))?,
+            None => nodes.run_all(1..=size),
+        }
         let mut cluster = Self { kind, nodes, startup: Duration::ZERO, connections };
         let acknowledged = cluster.put_acknowledged(&ALL_NODES[..size.min(NODES)], key(0)).await?;
         cluster.startup = acknowledged - started;

@@ -14,6 +14,7 @@ mod memory;
 mod range;
 mod scale;
 mod slow_disk;
+mod slow_node;
 mod start;
 mod throughput;
 mod watchers;
@@ -54,6 +55,8 @@ enum Part {
     Throughput,
     /// Puts, and gets beside writers, on disks with a slow sync. Needs strace
     SlowDisk,
+    /// Puts while one node's link gets slower and slower. Needs root
+    SlowNode,
     /// Kubernetes' compare-and-put, with watchers
     Watchers,
     /// The cost of a put beside 10,000 watchers of other keys
@@ -132,6 +135,7 @@ fn main() -> ExitCode {
         let measure = async |part| match part {
             Part::Throughput => throughput::measure(&cli, schedule).await,
             Part::SlowDisk => slow_disk::measure(&cli, schedule).await,
+            Part::SlowNode => slow_node::measure(&cli).await,
             Part::Watchers => watchers::measure(&cli, schedule).await,
             Part::IdleWatchers => idle_watchers::measure(&cli, schedule).await,
             Part::FailOver => failover::measure(&cli, schedule).await,
