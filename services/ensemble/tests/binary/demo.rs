@@ -20,8 +20,9 @@ fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
     assert!(!introduction.contains(" 0.000 ms"), "{introduction}");
     // It fits the default terminal, even if the program's path is `target/debug/ensemble`.
     let screen = introduction.replace(env!("CARGO_BIN_EXE_ensemble"), "target/debug/ensemble");
-    assert!(screen.lines().count() < 24, "{screen}");
-    assert!(screen.lines().all(|line| line.chars().count() <= 80), "{screen}");
+    // A busy machine adds progress messages.
+    let lines = Vec::from_iter(screen.lines().filter(|line| !line.starts_with("ensemble: ")));
+    assert!(lines.len() < 24 && lines.iter().all(|line| line.chars().count() <= 80), "{screen}");
     // In a second terminal, it uses the cluster that is running.
     assert!(sandbox.succeed(&[]).contains("F on host 2"));
     sandbox.succeed(&["kill", "overlay-f", "--for", "300"]);
