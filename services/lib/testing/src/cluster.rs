@@ -99,8 +99,8 @@ impl<Id: Copy + Debug + Ord> Cluster<Id> {
         self.addresses.get_mut().unwrap().retain(|(owner, _), _| *owner != id);
     }
 
-    /// Moves a node's main port, and the other ports that it has so far, from loopback to another IP
-    /// address, for its next start.
+    /// Moves a node's main port, and the other ports that it has so far, from loopback to another
+    /// IP address, for its next start.
     pub fn move_to(&mut self, id: Id, ip: &str) {
         self.address(id);
         let addresses = self.addresses.get_mut().unwrap().iter_mut();
