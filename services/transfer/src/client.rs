@@ -257,8 +257,8 @@ impl Client {
         let is_file = matches!(content, Content::Source(_));
         let may_fall_back = is_file && self.key.is_none();
         if self.is_textbook {
-            let (Action::Put { name, size, resume: false, .. }, true) = (action, may_fall_back)
-            else {
+            ensure!(may_fall_back, NOT_IN_TEXTBOOK);
+            let Action::Put { name, size, resume: false, .. } = action else {
                 bail!(NOT_IN_TEXTBOOK)
             };
             return Ok(Transfer::compat_client(PEER, name, size, self.rate_limit));
