@@ -3,6 +3,7 @@
 //! The store and its history share their values, so a snapshot also contains each value only once.
 
 use std::collections::BTreeSet;
+use std::iter;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,62 +76,60 @@ enum SavedItem {
     Own(Item),
 }
 
-/// An iterator over the chunks of a store.
-pub(crate) struct StoreChunks {
-    store: Store,
-    next: Cursor,
+/// Splits a store into chunks. Each chunk is made only when it is needed.
+pub(crate) fn split(store: &Store) -> impl Iterator<Item = StoreChunk> + use<> {
+    iter::once(StoreChunk::Head(store.head.clone()))
+        .chain(split_collection(store.clone(), leases_chunk))
+        .chain(split_collection(store.clone(), items_chunk))
+        .chain(split_collection(store.clone(), sessions_chunk))
+        .chain(split_collection(store.clone(), history_chunk))
 }
 
-#[derive(Clone)]
-enum Cursor {
-    Head,
-    Leases(Bound<LeaseId>),
-    Items(Bound<Key>),
-    Sessions(Bound<SessionId>),
-    History(Bound<EventKey>),
-    End,
+/// Returns the next chunk of one collection and the last key in that chunk, unless none is left.
+type NextChunk<K> = fn(&Store, Bound<&K>) -> Option<(StoreChunk, K)>;
+
+fn split_collection<K>(store: Store, next_chunk: NextChunk<K>) -> impl Iterator<Item = StoreChunk> {
+    let mut after: Bound<K> = Bound::Unbounded;
+    iter::from_fn(move || {
+        let (chunk, last) = next_chunk(&store, after.as_ref())?;
+        after = Bound::Excluded(last);
+        Some(chunk)
+    })
 }
 
-impl StoreChunks {
-    pub(crate) fn new(store: Store) -> Self {
-        Self { store, next: Cursor::Head }
-    }
+fn leases_chunk(store: &Store, after: Bound<&LeaseId>) -> Option<(StoreChunk, LeaseId)> {
+    let leases = take_chunk(store.leases.by_id.range(after), |_| 0);
+    let last = *leases.last()?.0;
+    let leases = leases.into_iter().map(|(id, lease)| (*id, lease.ttl, lease.deadline));
+    Some((StoreChunk::Leases(leases.collect()), last))
+}
 
-    fn leases(&mut self, after: Bound<&LeaseId>) -> Option<StoreChunk> {
-        let leases = take_chunk(self.store.leases.by_id.range(after), |_| 0);
-        self.next = Cursor::Leases(Bound::Excluded(*leases.last()?.0));
-        let leases = leases.into_iter().map(|(id, lease)| (*id, lease.ttl, lease.deadline));
-        Some(StoreChunk::Leases(leases.collect()))
-    }
+fn items_chunk(store: &Store, after: Bound<&Key>) -> Option<(StoreChunk, Key)> {
+    let size = |(key, item): &(&Key, &Item)| key.len() + item.value.len();
+    let items = take_chunk(store.items.range(after), size);
+    let last = items.last()?.0.clone();
+    let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone()));
+    Some((StoreChunk::Items(items.collect()), last))
+}
 
-    fn items(&mut self, after: Bound<&Key>) -> Option<StoreChunk> {
-        let size = |(key, item): &(&Key, &Item)| key.len() + item.value.len();
-        let items = take_chunk(self.store.items.range(after), size);
-        self.next = Cursor::Items(Bound::Excluded(items.last()?.0.clone()));
-        let items = items.into_iter().map(|(key, item)| (key.clone(), item.clone()));
-        Some(StoreChunk::Items(items.collect()))
-    }
+fn sessions_chunk(store: &Store, after: Bound<&SessionId>) -> Option<(StoreChunk, SessionId)> {
+    let sessions = take_chunk(store.sessions.by_id.range(after), |(_, session)| {
+        session.responses.values().map(|reply| OVERHEAD_BYTES + value_bytes(reply)).sum()
+    });
+    let last = *sessions.last()?.0;
+    let sessions = sessions.into_iter().map(|(_, session)| Session::clone(session));
+    Some((StoreChunk::Sessions(sessions.collect()), last))
+}
 
-    fn sessions(&mut self, after: Bound<&SessionId>) -> Option<StoreChunk> {
-        let sessions = take_chunk(self.store.sessions.by_id.range(after), |(_, session)| {
-            session.responses.values().map(|reply| OVERHEAD_BYTES + value_bytes(reply)).sum()
-        });
-        self.next = Cursor::Sessions(Bound::Excluded(*sessions.last()?.0));
-        let sessions = sessions.into_iter().map(|(_, session)| Session::clone(session));
-        Some(StoreChunk::Sessions(sessions.collect()))
-    }
-
-    fn history(&mut self, after: Bound<&EventKey>) -> Option<StoreChunk> {
-        let store = &self.store;
-        let events = store.history.events.range(after).map(|(at, event)| (*at, store.save(event)));
-        let own =
-            |saved: &SavedItem| if let SavedItem::Own(item) = saved { item.value.len() } else { 0 };
-        let events = take_chunk(events, |(_, SavedEvent(_, key, item, previous))| {
-            key.len() + own(item) + own(previous)
-        });
-        self.next = Cursor::History(Bound::Excluded(events.last()?.0));
-        Some(StoreChunk::History(events.into_iter().map(|(_, event)| event).collect()))
-    }
+fn history_chunk(store: &Store, after: Bound<&EventKey>) -> Option<(StoreChunk, EventKey)> {
+    let events = store.history.events.range(after).map(|(at, event)| (*at, store.save(event)));
+    let own =
+        |saved: &SavedItem| if let SavedItem::Own(item) = saved { item.value.len() } else { 0 };
+    let events = take_chunk(events, |(_, SavedEvent(_, key, item, previous))| {
+        key.len() + own(item) + own(previous)
+    });
+    let last = events.last()?.0;
+    Some((StoreChunk::History(events.into_iter().map(|(_, event)| event).collect()), last))
 }
 
 /// Takes entries up to the size of a chunk. The first may exceed it.
@@ -147,39 +146,9 @@ fn take_chunk<T>(entries: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -
     taken
 }
 
-impl Iterator for StoreChunks {
-    type Item = StoreChunk;
-
-    fn next(&mut self) -> Option<StoreChunk> {
-        loop {
-            let (chunk, next_kind) = match self.next.clone() {
-                Cursor::Head => {
-                    self.next = Cursor::Leases(Bound::Unbounded);
-                    return Some(StoreChunk::Head(self.store.head.clone()));
-                }
-                Cursor::Leases(after) => {
-                    (self.leases(after.as_ref()), Cursor::Items(Bound::Unbounded))
-                }
-                Cursor::Items(after) => {
-                    (self.items(after.as_ref()), Cursor::Sessions(Bound::Unbounded))
-                }
-                Cursor::Sessions(after) => {
-                    (self.sessions(after.as_ref()), Cursor::History(Bound::Unbounded))
-                }
-                Cursor::History(after) => (self.history(after.as_ref()), Cursor::End),
-                Cursor::End => return None,
-            };
-            if chunk.is_some() {
-                return chunk;
-            }
-            self.next = next_kind;
-        }
-    }
-}
-
 impl Staged {
     pub(crate) fn into_chunks(self) -> impl Iterator<Item = StoreChunk> {
-        std::iter::once(StoreChunk::Restore(self.restore)).chain(StoreChunks::new(self.store))
+        iter::once(StoreChunk::Restore(self.restore)).chain(split(&self.store))
     }
 }
 

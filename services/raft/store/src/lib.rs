@@ -392,7 +392,7 @@ impl StateMachine for Store {
 
     fn chunks(&self) -> Box<dyn Iterator<Item = StoreChunk> + Send> {
         let staged = self.staged.clone().into_iter().flat_map(|staged| staged.into_chunks());
-        Box::new(chunks::StoreChunks::new(self.clone()).chain(staged))
+        Box::new(chunks::split(self).chain(staged))
     }
 
     fn add_chunk(&mut self, chunk: StoreChunk) -> Result<(), &'static str> {
