@@ -13,6 +13,7 @@ mod tests;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chassis::peers::codec;
 use chassis::status::{Parsed, field_error};
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::{AppendEntriesResponse, ConfChange, EntryId, Index, RequestVote, Term, Time};
@@ -25,9 +26,6 @@ use self::entry::{
     address, check_position, decode_configuration, decode_entries, encode_configuration,
 };
 
-/// The maximum depth of nested MessagePack values. It protects the stack, and is enough for
-/// transactions of [`store::DEPTH_LIMIT`] levels.
-const NESTING_LIMIT: usize = 96;
 /// Most encoded commands fit into a buffer of this size.
 const COMMAND_BYTES: usize = 256;
 /// The upper bound on indexes, terms and times. No cluster reaches it, and adding two such numbers
@@ -60,10 +58,10 @@ fn pack(value: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
+/// Decodes a value as a link does. Its limit on nesting protects the stack, and is enough for
+/// transactions of [`store::DEPTH_LIMIT`] levels.
 fn unpack<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Parsed<T> {
-    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-    deserializer.set_max_depth(NESTING_LIMIT);
-    T::deserialize(&mut deserializer).map_err(|error| field_error(field, error.to_string()))
+    codec::decode(bytes).map_err(|error| field_error(field, error.to_string()))
 }
 
 /// Rejects a member's message with content that this node could write to its disk, but could not
