@@ -89,12 +89,6 @@ impl Meta {
                 return Err(directory.damage_error(NAME, "its first line is malformed"));
             }
             Some(FORMAT) => (),
-            Some(format @ ..FORMAT) => bail!(
-                "data directory {} has format {format}, but this program supports {FORMAT}; run \
-                 `ensemble raft backup` with the version that created it, and restore that backup \
-                 into a new cluster, as described in docs/compatibility.md",
-                directory.path.display()
-            ),
             Some(format) => bail!(
                 "data directory {} has format {format}, but this program supports {FORMAT}; use \
                  the version that created it, or a later one",

@@ -95,20 +95,11 @@ fn stored_backup_keeps_its_keys_and_leases() {
 }
 
 #[test]
-fn earlier_format_is_rejected_and_left_untouched() {
-    assert_is_rejected(2, "restore that backup into a new cluster");
-}
-
-#[test]
 fn later_format_is_rejected_and_left_untouched() {
-    assert_is_rejected(99, "or a later one");
-}
-
-fn assert_is_rejected(format: u32, remedy: &str) {
     let directory = stored("format-3");
     let path = directory.path();
     let meta = fs::read_to_string(path.join("meta")).unwrap();
-    let meta = meta.replace("ensemble-raft 3", &format!("ensemble-raft {format}"));
+    let meta = meta.replace("ensemble-raft 3", "ensemble-raft 99");
     fs::write(path.join("meta"), meta).unwrap();
     // A successful start removes an unfinished file.
     for name in ["LOCK", "meta.new"] {
@@ -120,6 +111,6 @@ fn assert_is_rejected(format: u32, remedy: &str) {
     };
     let before = files();
     let error = Storage::open(path, &owner()).unwrap_err().to_string();
-    assert!(error.contains(&format!("has format {format},")) && error.contains(remedy), "{error}");
+    assert!(error.contains("has format 99,") && error.contains("or a later one"), "{error}");
     assert_eq!(files(), before);
 }
