@@ -24,7 +24,6 @@ mod terms;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Debug};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -70,17 +69,12 @@ enum Purpose {
 }
 
 /// The data directory of one node. Only one process can use it at a time.
+#[derive(Debug)]
 pub struct Storage {
     identity: u64,
     meta: Mutex<Meta>,
     jobs: mpsc::Sender<Job>,
     progress: watch::Receiver<Progress>,
-}
-
-impl Debug for Storage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Storage").field("progress", &*self.progress.borrow()).finish()
-    }
 }
 
 impl Storage {

@@ -17,6 +17,7 @@ const PAGE_GROWTH: usize = 16;
 /// The entries that a search skips at once.
 const JUMP: usize = PAGE_LIMIT.isqrt();
 
+#[derive(Clone)]
 pub(crate) struct Pages<K, V> {
     pages: Arc<Vec<Page<K, V>>>,
     len: usize,
@@ -210,13 +211,7 @@ fn merge_with_next<K: Clone, V: Clone>(pages: &mut Vec<Page<K, V>>, number: usiz
     entries.extend(next.entries.iter().cloned());
 }
 
-// Derived implementations would require `Clone` and `Default` of `K` and `V`.
-impl<K, V> Clone for Pages<K, V> {
-    fn clone(&self) -> Self {
-        Self { pages: self.pages.clone(), len: self.len }
-    }
-}
-
+// A derived implementation would require `Default` of `K` and `V`.
 impl<K, V> Default for Pages<K, V> {
     fn default() -> Self {
         Self { pages: Arc::default(), len: 0 }
