@@ -50,10 +50,6 @@ impl Directory {
         Ok(Self { path: path.to_owned(), entries, advice, _lock: lock })
     }
 
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        self.entries.sync()
-    }
-
     /// The names of its files.
     pub fn names(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.file_name().into_string()));
@@ -101,7 +97,7 @@ impl Directory {
             let _ = self.remove(&unfinished);
             return Err(error);
         }
-        self.sync()?;
+        self.entries.sync()?;
         Ok(file)
     }
 
