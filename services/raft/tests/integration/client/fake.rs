@@ -15,6 +15,7 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::watch_server::{Watch, WatchServer};
 use proto::mvccpb::{Event, KeyValue};
+use raft_store::{SessionId, SessionSequence};
 pub(crate) use testing::server::Fault;
 use testing::server::{Connections, Server};
 use tokio::sync::{mpsc, watch};
@@ -24,14 +25,6 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 /// The time limit of a test, with a margin for slow machines.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The metadata `ensemble-session`.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct SessionSequence {
-    pub(crate) session: u64,
-    pub(crate) sequence: u64,
-    pub(crate) acknowledged: u64,
-}
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Call {
@@ -67,7 +60,7 @@ impl State {
     ) -> Result<i64, Status> {
         let mod_revision = self.revision() + 1;
         if let Some(SessionSequence { session, sequence, .. }) = id {
-            let responses = self.sessions.get_mut(&session).ok_or_else(no_session)?;
+            let responses = self.sessions.get_mut(&session.0).ok_or_else(no_session)?;
             let first = *responses.entry(sequence).or_insert(mod_revision);
             if first != mod_revision {
                 return Ok(first);
@@ -109,7 +102,7 @@ fn session_sequence(metadata: &MetadataMap) -> Option<SessionSequence> {
     let numbers: Vec<u64> =
         text.split('/').map(|number| number.parse().expect("a number")).collect();
     let [session, sequence, acknowledged] = numbers[..] else { panic!("{text}") };
-    Some(SessionSequence { session, sequence, acknowledged })
+    Some(SessionSequence { session: SessionId(session), sequence, acknowledged })
 }
 
 pub(crate) fn unavailable(reason: &str) -> Status {

@@ -41,7 +41,7 @@ async fn closed_session_is_not_reopened() {
     let mut session = client(&fake).session();
     session.send(put("1")).await.unwrap();
     let id = fake.calls("put")[0].session_sequence.expect("numbered").session;
-    fake.state().sessions.remove(&id).unwrap();
+    fake.state().sessions.remove(&id.0).unwrap();
     for _ in 0..2 {
         let error = session.send(put("2")).await.expect_err("it is gone");
         assert!(matches!(error, Error::NoSession(_)), "{error:?}");
