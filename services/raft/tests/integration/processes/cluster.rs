@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chassis::client::channel::{Channel, Connector};
+use chassis::client::inject::Injection;
 use proto::ensemble::raft::v1 as pb;
 use proto::etcdserverpb as etcd;
 use raft::client::{Client, Options, members};
@@ -104,6 +105,10 @@ impl RaftCluster {
 
     pub(crate) async fn channel(&self, id: u64) -> Channel {
         self.connector.connect(self.nodes.address(id), TEST_TIMEOUT).await.unwrap()
+    }
+
+    pub(crate) async fn inject(&self, id: u64, fault: Injection) {
+        fault.inject(&self.connector, self.nodes.address(id)).await.unwrap();
     }
 
     /// Whether the node runs and reports that it serves requests.

@@ -30,14 +30,14 @@ async fn start_with_long_timeouts(nodes: u64) -> (RaftCluster, u64, u64) {
 
 /// Commits an entry that needs longer to reach this follower than a test may take.
 async fn begin_long_transfer(cluster: &RaftCluster, leader: u64, follower: u64) {
-    let [leader, follower] = [leader, follower].map(|id| cluster.nodes.address(id));
-    let slow = Injection::Bandwidth { kilobits_per_second: 30 };
-    slow.inject(&Connector::new(None), follower).await.unwrap();
+    cluster.inject(follower, Injection::Bandwidth { kilobits_per_second: 30 }).await;
+    let leader = cluster.nodes.address(leader);
     cluster.client().send_to(leader, put("large", vec![7; 300_000])).await.unwrap();
 }
 
 /// Opens a watch that has no other node to move to.
-async fn watch_only_at(address: &str) -> Watch {
+async fn watch_only_at(cluster: &RaftCluster, id: u64) -> Watch {
+    let address = cluster.nodes.address(id);
     let client = Client::new(Connector::new(None), [address], Options::default()).unwrap();
     client.watch(watch_of("during")).await.unwrap()
 }
@@ -107,17 +107,15 @@ async fn new_member_catches_up_by_snapshot() {
 #[tokio::test]
 async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
     let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
-    let connector = Connector::new(None);
     let mut session = cluster.client().session();
     // If only its responses are lost, the node still receives heartbeats and knows a leader.
     for direction in [Direction::Both, Direction::Out] {
-        let address = cluster.nodes.address(cluster.leader_and_follower().await.1);
-        let mut watch = watch_only_at(address).await;
-        let partition = Injection::Partition { peers: Vec::new(), direction };
-        partition.inject(&connector, address).await.unwrap();
+        let (_, follower) = cluster.leader_and_follower().await;
+        let mut watch = watch_only_at(&cluster, follower).await;
+        cluster.inject(follower, Injection::Partition { peers: Vec::new(), direction }).await;
         assert_leaves_its_node(&mut watch).await;
         let written = session.send(put("during", "1")).await.unwrap().header.unwrap();
-        Injection::Heal.inject(&connector, address).await.unwrap();
+        cluster.inject(follower, Injection::Heal).await;
         cluster.wait_for_replication().await;
         assert_eq!(watch.next().await.unwrap().kv.unwrap().mod_revision, written.revision);
     }
@@ -127,16 +125,15 @@ async fn watch_at_a_node_that_is_cut_off_fails_and_then_continues() {
 #[tokio::test]
 async fn watch_leaves_a_node_with_an_injected_pause() {
     let cluster = RaftCluster::start(1, &[("ENSEMBLE_FAULTS", "on")]).await;
-    let address = cluster.nodes.address(1);
-    let mut watch = watch_only_at(address).await;
-    Injection::Pause { for_ms: 600_000 }.inject(&Connector::new(None), address).await.unwrap();
+    let mut watch = watch_only_at(&cluster, 1).await;
+    cluster.inject(1, Injection::Pause { for_ms: 600_000 }).await;
     assert_leaves_its_node(&mut watch).await;
 }
 
 #[tokio::test]
 async fn watch_leaves_a_follower_that_falls_behind_on_a_slow_link() {
     let (cluster, leader, follower) = start_with_long_timeouts(3).await;
-    let mut watch = watch_only_at(cluster.nodes.address(follower)).await;
+    let mut watch = watch_only_at(&cluster, follower).await;
     begin_long_transfer(&cluster, leader, follower).await;
     assert_leaves_its_node(&mut watch).await;
 }
@@ -144,9 +141,8 @@ async fn watch_leaves_a_follower_that_falls_behind_on_a_slow_link() {
 #[tokio::test]
 async fn node_with_a_stalled_disk_does_not_keep_a_request_waiting_for_a_transfer() {
     let (cluster, leader, follower) = start_with_long_timeouts(3).await;
-    let address = cluster.nodes.address(follower);
-    let mut watch = watch_only_at(address).await;
-    Injection::Stall { for_ms: 600_000 }.inject(&Connector::new(None), address).await.unwrap();
+    let mut watch = watch_only_at(&cluster, follower).await;
+    cluster.inject(follower, Injection::Stall { for_ms: 600_000 }).await;
     cluster.client().send_to(cluster.nodes.address(leader), put("during", "1")).await.unwrap();
     // The follower has received this entry, so it has begun a sync.
     watch.next().await.unwrap();
@@ -161,14 +157,12 @@ async fn write_that_waits_for_a_slow_link_enters_the_log_once() {
     let (cluster, leader, follower) = start_with_long_timeouts(2).await;
     let mut stream = Stream::open(cluster.channel(leader).await).await;
     stream.create(watch_of("large")).await;
-    let connector = Connector::new(None);
     let options = Options { deadline: TEST_TIMEOUT, attempt: Duration::from_secs(5) };
-    let client = Client::new(connector.clone(), cluster.addresses(), options).unwrap();
+    let client = Client::new(Connector::new(None), cluster.addresses(), options).unwrap();
     let mut session = client.session();
     session.send(put("small", "1")).await.unwrap();
     // The entry needs 8 s, which is longer than both the client's and the node's usual timeout.
-    let slow = Injection::Bandwidth { kilobits_per_second: 60 };
-    slow.inject(&connector, cluster.nodes.address(follower)).await.unwrap();
+    cluster.inject(follower, Injection::Bandwidth { kilobits_per_second: 60 }).await;
     session.send(put("large", vec![7; 60_000])).await.unwrap();
     assert_eq!(cluster.nodes[leader].log().matches("large").count(), 1);
     // No node is ahead of the leader, so it has kept its watch.
@@ -221,8 +215,7 @@ async fn write_through_a_follower_survives_the_death_of_the_leader() {
     cluster.wait_for_replication().await;
     let (leader, follower) = cluster.leader_and_follower().await;
     // The leader dies after it has sent the entry, and before it receives an acknowledgement.
-    let delay = Injection::Delay { min_ms: 500, max_ms: 500 };
-    delay.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
+    cluster.inject(leader, Injection::Delay { min_ms: 500, max_ms: 500 }).await;
     let before = cluster.status(follower).await.last_index;
     let mut store = KvClient::new(cluster.channel(follower).await);
     let crash = async {
@@ -256,13 +249,12 @@ async fn leader_with_a_stalled_disk_commits_through_its_followers() {
     let cluster = RaftCluster::start(3, &[("ENSEMBLE_FAULTS", "on")]).await;
     cluster.wait_for_replication().await;
     let (leader, _) = cluster.leader_and_follower().await;
-    let stall = Injection::Stall { for_ms: 600_000 };
-    stall.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
+    cluster.inject(leader, Injection::Stall { for_ms: 600_000 }).await;
     let mut client = KvClient::new(cluster.channel(leader).await);
     client.put(put("k", "1")).await.unwrap();
     assert_eq!(client.range(get("k")).await.unwrap().get_ref().kvs[0].value, "1");
     until_logged(&cluster.nodes[leader], "the disk does not respond").await;
-    Injection::Heal.inject(&Connector::new(None), cluster.nodes.address(leader)).await.unwrap();
+    cluster.inject(leader, Injection::Heal).await;
     cluster.wait_for_replication().await;
 }
 

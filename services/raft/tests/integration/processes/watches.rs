@@ -1,6 +1,6 @@
 //! Tests a node's watch stream the way etcd's clients use it.
 
-use chassis::client::channel::{Channel, Connector};
+use chassis::client::channel::Channel;
 use chassis::client::inject::{Direction, Injection};
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::watch_client::WatchClient;
@@ -213,7 +213,7 @@ async fn stream_ends_when_its_node_is_cut_off() {
     }
     for id in [leader, follower] {
         let partition = Injection::Partition { peers: Vec::new(), direction: Direction::Both };
-        partition.inject(&Connector::new(None), cluster.nodes.address(id)).await.unwrap();
+        cluster.inject(id, partition).await;
     }
     for stream in streams {
         let status = stream.failure().await;
