@@ -18,7 +18,7 @@ const ROUNDS_LIMIT: usize = 4096;
 type Reads<S> = Vec<(RequestId, <S as StateMachine>::Query)>;
 
 /// The reads at a leader, and its rounds of heartbeats.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LeaderReads<S: StateMachine> {
     pub(crate) pending: VecDeque<PendingRead<S>>,
     pub(crate) round: u64,
@@ -30,19 +30,6 @@ pub(crate) struct LeaderReads<S: StateMachine> {
     lease_start: Option<Duration>,
     /// Whether this leader has sent `TimeoutNow`. Voters ignore its lease in that election.
     pub(crate) lease_revoked: bool,
-}
-
-impl<S: StateMachine> Default for LeaderReads<S> {
-    fn default() -> Self {
-        Self {
-            pending: VecDeque::new(),
-            round: 0,
-            rounds: VecDeque::new(),
-            confirmed_round: 0,
-            lease_start: None,
-            lease_revoked: false,
-        }
-    }
 }
 
 /// A read that waits for a heartbeat round of the leader.
@@ -78,7 +65,7 @@ impl<S: StateMachine> ReadOrigin<S> {
 }
 
 /// The reads at a follower.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ForwardedReads<S: StateMachine> {
     /// Reads whose index is requested with the next flush.
     unsent: Reads<S>,
@@ -86,14 +73,6 @@ pub(crate) struct ForwardedReads<S: StateMachine> {
     requested: BTreeMap<RequestId, (Duration, Reads<S>)>,
     waiting_for_index: BTreeMap<Index, Reads<S>>,
     count: usize,
-}
-
-impl<S: StateMachine> Default for ForwardedReads<S> {
-    fn default() -> Self {
-        let requested = BTreeMap::new();
-        let waiting_for_index = BTreeMap::new();
-        Self { unsent: Vec::new(), requested, waiting_for_index, count: 0 }
-    }
 }
 
 impl<S: StateMachine> ForwardedReads<S> {
