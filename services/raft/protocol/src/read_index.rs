@@ -216,9 +216,7 @@ impl<S: StateMachine> Raft<S> {
                 }
             }
         }
-        if self.as_leader().is_some_and(|leader| !leader.reads.pending.is_empty()) {
-            self.schedule_round(out);
-        }
+        self.schedule_round(out);
     }
 
     /// Whether the lease guarantees that no other leader was elected.
