@@ -81,19 +81,6 @@ pub enum Outcome<Explanation> {
     Inconclusive,
 }
 
-impl<Explanation> Outcome<Explanation> {
-    /// Changes the explanation of a violation.
-    pub fn map<Other>(self, change: impl FnOnce(Explanation) -> Other) -> Outcome<Other> {
-        match self {
-            Self::Linearizable { unknown_taken } => Outcome::Linearizable { unknown_taken },
-            Self::Violated { operations, explanation } => {
-                Outcome::Violated { operations, explanation: change(explanation) }
-            }
-            Self::Inconclusive => Outcome::Inconclusive,
-        }
-    }
-}
-
 /// Checks a history against a model. A violation is explained by the states that the object can
 /// have had when the contradicting response was due.
 pub fn check<M: Model>(history: &History<M>) -> Outcome<Vec<M::State>> {

@@ -125,8 +125,9 @@ fn explanation_lists_at_most_sixteen_states() {
     let unknown = |value| Operation { input: Input::Write(value), invoked: 0, response: None };
     let mut history: History = (1..=20).map(unknown).collect();
     history.push(operation(1, Input::Read, Some(99)));
-    let outcome = linearizability::check::<Register>(&history).map(|states| states.len());
-    assert_eq!(outcome, Outcome::Violated { operations: vec![20], explanation: 16 });
+    let outcome = linearizability::check::<Register>(&history);
+    let Outcome::Violated { operations, explanation } = outcome else { panic!("{outcome:?}") };
+    assert_eq!((operations, explanation.len()), (vec![20], 16));
 }
 
 #[test]
