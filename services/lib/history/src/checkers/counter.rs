@@ -1,5 +1,6 @@
 //! Checks a counter with the operations `add` and `read`.
 
+use rangemap::RangeInclusiveSet;
 use serde_json::Value;
 
 use super::operations::{FinalReads, node, seconds};
@@ -122,8 +123,7 @@ impl Totals {
 #[derive(Debug)]
 pub struct Sums {
     acknowledged: i64,
-    /// The first and last sum of each range, ascending.
-    ranges: Vec<(i64, i64)>,
+    possible: RangeInclusiveSet<i64>,
 }
 
 impl Sums {
@@ -131,33 +131,24 @@ impl Sums {
     pub fn new(history: &History) -> Self {
         let acknowledged = adds(history).filter(|(add, _)| add.response().is_some());
         let acknowledged: i64 = acknowledged.map(|(_, delta)| delta).sum();
-        let mut ranges = vec![(acknowledged, acknowledged)];
+        let mut possible = RangeInclusiveSet::from([acknowledged..=acknowledged]);
         for (_, delta) in adds(history).filter(|(add, _)| add.response().is_none()) {
-            let moved = ranges.iter().map(|(first, last)| (first + delta, last + delta));
-            ranges.extend(moved.collect::<Vec<_>>());
-            ranges.sort_unstable();
-            ranges.dedup_by(|next, kept| {
-                let touches = next.0 <= kept.1 + 1;
-                if touches {
-                    kept.1 = kept.1.max(next.1);
-                }
-                touches
-            });
+            let moved = possible.iter().map(|sums| sums.start() + delta..=sums.end() + delta);
+            let moved: Vec<_> = moved.collect();
+            possible.extend(moved);
         }
-        Self { acknowledged, ranges }
+        Self { acknowledged, possible }
     }
 
     /// Whether this value is a possible sum.
     pub fn contains(&self, value: &Value) -> bool {
-        let is_in_range =
-            |sum| self.ranges.iter().any(|&(first, last)| first <= sum && sum <= last);
-        value.as_i64().is_some_and(is_in_range)
+        value.as_i64().is_some_and(|sum| self.possible.contains(&sum))
     }
 
     fn explain(&self) -> String {
         let certain = format!("the acknowledged adds sum to {}", self.acknowledged);
-        let lowest = self.ranges[0].0;
-        let highest = self.ranges[self.ranges.len() - 1].1;
+        let lowest = self.possible.first().map_or(self.acknowledged, |sums| *sums.start());
+        let highest = self.possible.last().map_or(self.acknowledged, |sums| *sums.end());
         if lowest == highest {
             return certain;
         }
