@@ -133,18 +133,11 @@ impl History {
         title: &'static str,
         check: impl Fn(&Value, &Value) -> anyhow::Result<()>,
     ) -> CheckResult {
-        let responses = self.operations.iter().enumerate();
-        let responses = responses
-            .filter_map(|(index, operation)| Some((index, operation, operation.response()?)));
-        let mut checked = 0;
-        let mut violation = None;
-        for (index, operation, response) in responses {
-            checked += 1;
-            if let (None, Err(reason)) = (&violation, check(&operation.input, response)) {
-                violation =
-                    Some(Violation { reason: format!("{reason:#}"), operations: vec![index] });
-            }
-        }
+        let violation = self.operations.iter().enumerate().find_map(|(index, operation)| {
+            let reason = check(&operation.input, operation.response()?).err()?;
+            Some(Violation { reason: format!("{reason:#}"), operations: vec![index] })
+        });
+        let checked = self.operations.iter().filter_map(Operation::response).count();
         CheckResult::new(id, title, checked, violation)
     }
 }
