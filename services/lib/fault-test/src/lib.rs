@@ -26,7 +26,6 @@ mod sizes;
 mod slow_node;
 mod test_run;
 
-use std::fmt::{self, Debug};
 use std::pin::Pin;
 
 pub use command::Failure;
@@ -56,6 +55,7 @@ pub use self::test_run::{Figure, INTERRUPTED, Outage, TestRun};
 pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;
 
 /// The fault test of one system: its clients, its checkers and the faults that it tolerates.
+#[derive(Debug)]
 pub struct Workload {
     /// The name of the system, as in `ensemble up SYSTEM`.
     pub system: &'static str,
@@ -96,11 +96,5 @@ pub enum InKubernetes {
 impl Workload {
     fn limit(&self, id: &str) -> &'static str {
         self.limits.iter().find(|(other, _)| *other == id).map_or("", |(_, limit)| limit)
-    }
-}
-
-impl Debug for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Workload").field("system", &self.system).finish_non_exhaustive()
     }
 }
