@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::figures::Figure;
 use super::load::Tally;
-use super::spread::Spread;
 use super::usage;
 use crate::process::Process;
 
@@ -79,16 +78,6 @@ impl Rounds {
         self.tallies.last()
     }
 
-    /// Returns the responses per second in each round.
-    pub fn rates(&self) -> Vec<f64> {
-        self.tallies.iter().map(Tally::rate).collect()
-    }
-
-    /// Returns the responses per second in the median round.
-    pub fn rate(&self) -> f64 {
-        Spread::of(self.rates()).median
-    }
-
     /// Compares the rate, the latencies and the CPU time with a baseline whose rounds alternated
     /// with these. The figures' names begin with `what`, as in "finds: p99".
     pub fn compare(&self, baseline: &Self, what: &str) -> Vec<Figure> {
@@ -102,7 +91,7 @@ impl Rounds {
 
     /// Compares the response rate with the baseline's.
     pub fn compare_rate(&self, baseline: &Self, what: &str) -> Figure {
-        Figure::of_rounds(what, "per second", &self.rates(), &baseline.rates())
+        Figure::of_results(what, "per second", [&self.tallies, &baseline.tallies], Tally::rate)
     }
 
     /// Compares a latency quantile, such as 0.99, with the baseline's.
