@@ -45,9 +45,7 @@ impl Terms {
         if let Some(known) = term.leaders.iter_mut().find(|known| known.leader == leader) {
             known.at = at;
             known.started = started;
-            if known.by != by {
-                by.clone_into(&mut known.by);
-            }
+            by.clone_into(&mut known.by);
         } else if term.leaders.len() < LEADERS_LIMIT {
             term.leaders.push(LeaderReport { leader, at, started, by: by.to_owned() });
         }
