@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use crate::process::Process;
 
 /// Linux counts CPU time in ticks of this length on every architecture that we build for.
-const TICK: Duration = Duration::from_millis(10);
+const TICK_MS: u64 = 10;
 
 /// A process's memory usage, in MiB.
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,12 +87,13 @@ pub async fn cpu_percent<'a>(
 /// Returns the CPU time of the whole machine, including steal time.
 pub fn machine_time() -> anyhow::Result<Duration> {
     let text = fs::read_to_string("/proc/stat").context("/proc/stat")?;
-    busy_ticks(&text).map(|ticks| TICK * ticks).context("/proc/stat has no CPU times")
+    let ticks = busy_ticks(&text).context("/proc/stat has no CPU times")?;
+    Ok(Duration::from_millis(TICK_MS * ticks))
 }
 
-fn busy_ticks(stat: &str) -> Option<u32> {
+fn busy_ticks(stat: &str) -> Option<u64> {
     let fields = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    let fields: Vec<u32> =
+    let fields: Vec<u64> =
         fields.split_ascii_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
     // Fields 4 and 5 are idle time; fields 9 and 10 are part of earlier ones.
     let busy = fields.iter().take(8).enumerate().filter(|(index, _)| ![3, 4].contains(index));
@@ -114,7 +115,7 @@ mod tests {
 
     #[test]
     fn busy_time_excludes_idle_time() {
-        let stat = "cpu  100 20 3 9000 800 4 5 6 7 8\ncpu0 1 2 3 4 5 6 7 8 9 10\n";
+        let stat = "cpu  100 20 3 9000000000 800 4 5 6 7 8\ncpu0 1 2 3 4 5 6 7 8 9 10\n";
         assert_eq!(busy_ticks(stat), Some(100 + 20 + 3 + 4 + 5 + 6));
     }
 
