@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::{Outbox, Protocol, RequestId};
+use protocol::{Outbox, RequestId};
 
 use crate::ring::RingHandle;
 use crate::{
-    Action, Attempt, Id, Mode, Notification, Operation, OperationError, OperationResult, Outcome,
-    Rejection, Timer, Timestamp, WriteId,
+    Action, Attempt, Chord, Id, Mode, Notification, Operation, OperationError, OperationResult,
+    Outcome, Rejection, Timer, Timestamp, WriteId,
 };
 
 /// The backoff between two attempts doubles between these limits.
@@ -23,11 +23,6 @@ const MAX_BACKOFF: Duration = Duration::from_millis(640);
 /// A node that is waiting for operations with this many bytes rejects further ones. They would
 /// only time out in the queue of a link, and be sent again.
 const BYTES_LIMIT: usize = 4 << 20;
-
-/// The protocol on whose behalf the operations run.
-pub(crate) trait Node: Protocol<Timer = Timer, Notification = Notification> {}
-
-impl<P: Protocol<Timer = Timer, Notification = Notification>> Node for P {}
 
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
@@ -74,7 +69,7 @@ impl Operations {
         mode: Mode,
         timeout: Duration,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         let error = if self.callers.contains_key(&caller) {
             Some(OperationError::Busy)
@@ -116,7 +111,7 @@ impl Operations {
         lookup: RequestId,
         outcome: Outcome,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         let Some(pending) = self.pending.get_mut(&lookup) else { return };
         match outcome {
@@ -146,7 +141,7 @@ impl Operations {
         lookup: RequestId,
         reason: &Rejection,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         let Some(pending) = self.pending.get_mut(&lookup) else { return };
         match reason {
@@ -180,7 +175,7 @@ impl Operations {
         &mut self,
         lookup: RequestId,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         if ring.is_member() && !ring.config().additions.retries {
             return self.finish(lookup, Err(OperationError::LookupFailed), ring, out);
@@ -189,12 +184,7 @@ impl Operations {
     }
 
     /// A leaving node does not retry, because its callers can use another node.
-    fn retry_later(
-        &mut self,
-        lookup: RequestId,
-        ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
-    ) {
+    fn retry_later(&mut self, lookup: RequestId, ring: &mut RingHandle, out: &mut Outbox<Chord>) {
         let Some(pending) = self.pending.get_mut(&lookup) else { return };
         if ring.is_leaving() || !ring.config().additions.retries {
             let reason = pending.reason;
@@ -209,7 +199,7 @@ impl Operations {
         &mut self,
         caller: RequestId,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         let Some(lookup) = self.callers.get(&caller).copied() else { return };
         let reason =
@@ -217,7 +207,7 @@ impl Operations {
         self.finish(lookup, Err(reason.unwrap_or(OperationError::NotReady)), ring, out);
     }
 
-    pub(crate) fn fail_all(&mut self, ring: &mut RingHandle, out: &mut Outbox<impl Node>) {
+    pub(crate) fn fail_all(&mut self, ring: &mut RingHandle, out: &mut Outbox<Chord>) {
         while let Some((lookup, pending)) = self.pending.first_key_value() {
             self.finish(*lookup, Err(pending.reason), ring, out);
         }
@@ -227,7 +217,7 @@ impl Operations {
         &mut self,
         caller: RequestId,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         if let Some(lookup) = self.callers.get(&caller).copied() {
             self.remove(lookup, out);
@@ -240,7 +230,7 @@ impl Operations {
         lookup: RequestId,
         result: Result<Outcome, OperationError>,
         ring: &mut RingHandle,
-        out: &mut Outbox<impl Node>,
+        out: &mut Outbox<Chord>,
     ) {
         let Some(pending) = self.remove(lookup, out) else { return };
         let path = ring.end_lookup(lookup);
@@ -263,7 +253,7 @@ impl Operations {
         out.notify(Notification::Completed(pending.caller, result));
     }
 
-    fn remove(&mut self, lookup: RequestId, out: &mut Outbox<impl Node>) -> Option<Pending> {
+    fn remove(&mut self, lookup: RequestId, out: &mut Outbox<Chord>) -> Option<Pending> {
         let pending = self.pending.remove(&lookup)?;
         self.callers.remove(&pending.caller);
         self.bytes -= pending.operation.bytes();
