@@ -85,16 +85,9 @@ impl Calls {
         calls.any(|call| !matches!(call.purpose, Purpose::Detour))
     }
 
-    /// Returns the ids of the pending calls to peers that match `test`.
-    pub(super) fn pending_to(&self, test: impl Fn(&Peer) -> bool) -> Vec<RequestId> {
-        let calls = self.pending.iter().filter(|(_, call)| test(&call.peer));
-        calls.map(|(request_id, _)| *request_id).collect()
-    }
-
-    /// Returns the ids of the pending calls that use the link to this node.
-    fn pending_on_link(&self, id: Id) -> Vec<RequestId> {
-        let uses_link = |call: &PendingCall| call.relay.as_ref().unwrap_or(&call.peer).id == id;
-        let calls = self.pending.iter().filter(|(_, call)| uses_link(call));
+    /// Returns the ids of the pending calls that pass `test`.
+    pub(super) fn pending_where(&self, test: impl Fn(&PendingCall) -> bool) -> Vec<RequestId> {
+        let calls = self.pending.iter().filter(|(_, call)| test(call));
         calls.map(|(request_id, _)| *request_id).collect()
     }
 }
@@ -324,7 +317,8 @@ impl Ring {
     /// The link to a node broke, so all pending calls on it have failed.
     pub(super) fn on_unreachable(&mut self, id: Id, out: &mut Outbox<Self>) {
         let mut known = self.known_peer(id);
-        for request_id in self.calls.pending_on_link(id) {
+        let uses_link = |call: &PendingCall| call.relay.as_ref().unwrap_or(&call.peer).id == id;
+        for request_id in self.calls.pending_where(uses_link) {
             let call = self.on_no_response(request_id, out).filter(|call| call.relay.is_none());
             known = known.or(call.map(|call| call.peer));
         }
@@ -336,7 +330,7 @@ impl Ring {
     /// Extends the timeouts of calls that are stuck behind a large message. Otherwise a slow link
     /// would make the peer a suspect, and no large item would ever arrive in time.
     pub(super) fn on_transferring(&mut self, id: Id, out: &mut Outbox<Self>) {
-        for request_id in self.calls.pending_to(|peer| peer.id == id) {
+        for request_id in self.calls.pending_where(|call| call.peer.id == id) {
             if self.now < self.calls.pending[&request_id].sent_at + TRANSFER_LIMIT {
                 out.arm(RingTimer::Rpc(request_id), self.timeout_for(id));
             }

@@ -115,7 +115,7 @@ impl Ring {
         if known.is_some_and(|known| known == *peer) || self.detector.is_gone(peer.id) {
             self.mark_as_left(peer, &[], out);
         }
-        for request_id in self.calls.pending_to(|other| other == peer) {
+        for request_id in self.calls.pending_where(|call| call.peer == *peer) {
             self.on_no_response(request_id, out);
         }
     }
