@@ -288,7 +288,7 @@ impl Storage for ReplicatedStore {
     fn on_no_response(&mut self, peer: &Peer, request_id: RequestId, ring: &mut RingHandle) {
         match self.calls.remove(&request_id) {
             Some(Purpose::Repair(proposal)) => self.abandon_comparison(peer, proposal, ring),
-            Some(Purpose::Vote(pending)) => self.on_voter_timeout(peer, pending.proposal(), ring),
+            Some(Purpose::Vote(pending)) => self.on_voter_timeout(peer, pending.proposal, ring),
             Some(Purpose::Replicate(item_key, version)) => {
                 self.on_not_replicated(peer.id, &item_key, version);
             }

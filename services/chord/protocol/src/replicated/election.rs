@@ -74,7 +74,7 @@ pub(super) struct Term {
 /// An election request that is waiting for its vote.
 #[derive(Clone, Debug)]
 pub(super) struct PendingVote {
-    proposal: Proposal,
+    pub(super) proposal: Proposal,
     stage: Stage,
 }
 
@@ -389,10 +389,6 @@ impl ReplicatedStore {
 }
 
 impl PendingVote {
-    pub(super) fn proposal(&self) -> Proposal {
-        self.proposal
-    }
-
     /// Whether the election is still at the stage of this request.
     fn is_for(&self, term: &Term) -> bool {
         term.proposal == self.proposal && term.stage == self.stage
