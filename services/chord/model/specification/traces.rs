@@ -150,7 +150,7 @@ impl Replay {
 
     /// Returns a request's counterpart, after checking that the specification has sent it.
     fn check_request(&self, to: usize, request: &PeerRequest) -> Option<Counterpart> {
-        let (Proposal { term, candidate }, _) = stage_of(request)?;
+        let Proposal { term, candidate } = proposal_of(request)?;
         let election = self.elections[&(term, candidate)];
         let is_match = |sent: &Request| match (request, sent) {
             (PeerRequest::Vote { step, .. }, sent) => self.is_step(to, step, sent),
@@ -242,24 +242,16 @@ impl Replay {
     }
 }
 
-/// The election of a request, and the earliest stage in which it is sent.
-fn stage_of(request: &PeerRequest) -> Option<(Proposal, Stage)> {
-    if let PeerRequest::Vote { proposal, step, .. } = request {
-        let stage = match step {
-            Step::Prepare => Stage::Prepare,
-            Step::Discard(_) => Stage::Discard,
-            Step::Accept(_) => Stage::Accept,
-            Step::Commit { .. } => Stage::Commit,
-        };
-        return Some((*proposal, stage));
-    }
-    let (PeerRequest::Replicate(proposal, _)
+/// The election that a request belongs to.
+fn proposal_of(request: &PeerRequest) -> Option<Proposal> {
+    let (PeerRequest::Vote { proposal, .. }
+    | PeerRequest::Replicate(proposal, _)
     | PeerRequest::Compare { proposal, .. }
     | PeerRequest::Reconcile(proposal, _)) = request
     else {
         return None;
     };
-    Some((*proposal, Stage::Fetch))
+    Some(*proposal)
 }
 
 fn item(real: &real::Item) -> (usize, Item) {
