@@ -98,6 +98,7 @@ pub(crate) struct Checker {
 }
 
 /// Fewer than r nodes may crash until the ring is stable again, and one must survive.
+#[derive(Default)]
 pub(crate) struct CrashBudget {
     pub(crate) remaining: usize,
     /// The assumption that the run has broken by exceeding the budget.
@@ -114,7 +115,6 @@ pub(crate) struct CrashBudget {
 
 impl Checker {
     pub(crate) fn new(id_space: IdSpace, setup: &Setup) -> Self {
-        let renew_at = Duration::ZERO;
         Self {
             id_space,
             replicas: setup.number("replicas") as usize,
@@ -122,14 +122,7 @@ impl Checker {
             has_disks: setup.is_on("replication"),
             checks_ring: setup.is_on("check_ring"),
             checks_elections: setup.is_on("check_elections"),
-            crashes: CrashBudget {
-                remaining: 0,
-                excess: None,
-                remaining_disks: 0,
-                lost_disks: None,
-                ring_size: 1,
-                renew_at,
-            },
+            crashes: CrashBudget { ring_size: 1, ..CrashBudget::default() },
             lost_state: None,
             has_early_departure: false,
             is_merging: false,
