@@ -24,6 +24,8 @@ use tonic::Status;
 
 use super::cluster::NODES;
 
+/// The number of keys that a ring is filled with.
+pub(super) const KEYS: usize = 10_000;
 /// The number of clients that save the keys before anything is measured.
 const FILLERS: usize = 64;
 const FILL_DEADLINE: Duration = Duration::from_secs(120);

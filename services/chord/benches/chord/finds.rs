@@ -7,7 +7,7 @@ use testing::bench::load::Tally;
 use testing::bench::rounds::Rounds;
 
 use super::Schedule;
-use super::clients::{Clients, Operation, Path, keys};
+use super::clients::{Clients, KEYS, Operation, Path, keys};
 use super::cluster::{NODES, Ring, start_relay};
 
 /// The numbers of clients, with a section for each.
@@ -18,7 +18,7 @@ const LIMIT: &str = "limited by the network's round trips";
 pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let ring = Ring::start(NODES).await?;
     let relay = start_relay().await?;
-    let keys = keys(schedule.keys);
+    let keys = keys(KEYS);
     let clients = Clients::connect(&ring.nodes, keys.clone()).await?;
     let mut relay_clients = Clients::connect(&relay, keys).await?;
     clients.fill().await?;

@@ -6,7 +6,7 @@ use testing::bench::figures::{Figure, Section, number};
 use testing::bench::usage;
 
 use super::Schedule;
-use super::clients::{Clients, keys};
+use super::clients::{Clients, KEYS, keys};
 use super::cluster::{NODES, Ring};
 
 /// The wait before a measurement, because startup and saves cause background work.
@@ -16,8 +16,8 @@ pub(super) async fn measure(schedule: Schedule) -> anyhow::Result<Vec<Section>> 
     let mut section = Section::new("idle: six nodes and their registry", "");
     let ring = Ring::start(NODES).await?;
     measure_usage(&mut section, "empty", &ring, schedule).await?;
-    Clients::connect(&ring.nodes, keys(schedule.keys)).await?.fill().await?;
-    let with_keys = format!("{} keys", number(schedule.keys as f64));
+    Clients::connect(&ring.nodes, keys(KEYS)).await?.fill().await?;
+    let with_keys = format!("{} keys", number(KEYS as f64));
     measure_usage(&mut section, &with_keys, &ring, schedule).await?;
     section.note("keys of 16 bytes, values of 64, with the default number of replicas");
     Ok(vec![section])

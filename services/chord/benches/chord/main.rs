@@ -63,7 +63,6 @@ struct Schedule {
     warm_up: Duration,
     /// How long the idle nodes are watched.
     idle: Duration,
-    keys: usize,
 }
 
 impl Schedule {
@@ -72,14 +71,12 @@ impl Schedule {
         round: Duration::from_secs(3),
         warm_up: Duration::from_secs(1),
         idle: Duration::from_secs(20),
-        keys: 10_000,
     };
     const QUICK: Self = Self {
         rounds: 3,
         round: Duration::from_millis(400),
         warm_up: Duration::from_millis(200),
         idle: Duration::from_secs(3),
-        keys: 10_000,
     };
 }
 

@@ -213,7 +213,7 @@ enum Response {
 
 /// Picks an operation and its key. Only the `r…` keys are ever removed, because a removal with an
 /// unknown outcome would excuse any missing key. The `s…` keys are never overwritten either.
-fn draw(random: &mut StdRng, generation: u64, keys: u64) -> (&'static str, String) {
+fn draw(random: &mut StdRng, generation: u64) -> (&'static str, String) {
     const CHOICES: [(&str, char); 12] = [
         ("save", 's'),
         ("find", 's'),
@@ -230,10 +230,8 @@ fn draw(random: &mut StdRng, generation: u64, keys: u64) -> (&'static str, Strin
     ];
     let (name, kind) = *CHOICES.choose(random).expect("the list is not empty");
     let age = if name == "find" { random.random_range(0..6_u64).saturating_sub(2) } else { 0 };
-    (
-        name,
-        format!("{kind}{}", generation.saturating_sub(age) * keys + random.random_range(0..keys)),
-    )
+    let number = generation.saturating_sub(age) * KEYS + random.random_range(0..KEYS);
+    (name, format!("{kind}{number}"))
 }
 
 /// Creates a client for each node, paired with the node's service name.
@@ -265,7 +263,7 @@ async fn use_keys(mut client: Client, spread: u8) -> Result<(), Failure> {
         }
         let generation = client.elapsed().as_secs() / GENERATION_TIME.as_secs();
         let (name, key) =
-            first_operations.next().unwrap_or_else(|| draw(&mut client.random, generation, KEYS));
+            first_operations.next().unwrap_or_else(|| draw(&mut client.random, generation));
         let (service, ring) = &nodes[node];
         let mut input = Input { key, node: service.clone(), value: None };
         if matches!(name, "save" | "overwrite") {
