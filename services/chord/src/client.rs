@@ -24,8 +24,6 @@ use self::error::classify;
 use self::request::ClientRequest;
 use self::types::{encode_mode, reply};
 
-pub use chord_protocol::FingerRun;
-
 pub use self::error::Error;
 pub use self::node::NodeClient;
 pub use self::types::{NodeState, Reply, Target};
