@@ -48,16 +48,6 @@ class Schema:
                 message_factory.GetMessageClass(described.output_type),
             )
 
-    def stub(self, connection: grpc.Channel, path: str):
-        """The function that calls a method, and the class of its request."""
-        request, response = self.method(path)
-        call = connection.unary_unary(
-            f"/{path}",
-            request_serializer=request.SerializeToString,
-            response_deserializer=response.FromString,
-        )
-        return call, request
-
 
 @functools.cache
 def schema(port: int) -> Schema:
@@ -65,12 +55,17 @@ def schema(port: int) -> Schema:
     return Schema(port)
 
 
-def call(types: Schema, port: int, path: str, timeout: float = TIMEOUT, **fields):
+def call(types: Schema, port: int, path: str, **fields):
     """Calls a method over a new connection."""
+    request, response = types.method(path)
     # grpcio has no limit for its own retries of a call that a stopping server does not accept.
     with channel(port, ("grpc.enable_retries", 0)) as connection:
-        stub, request = types.stub(connection, path)
-        return stub(request(**fields), timeout=timeout)
+        stub = connection.unary_unary(
+            f"/{path}",
+            request_serializer=request.SerializeToString,
+            response_deserializer=response.FromString,
+        )
+        return stub(request(**fields), timeout=TIMEOUT)
 
 
 def is_serving(port: int, service: str) -> bool:

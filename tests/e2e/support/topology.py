@@ -169,13 +169,6 @@ def pid(service: str) -> int:
     return found
 
 
-def states(services: Iterable[str]) -> dict[str, dict]:
-    """The state of each of these services, as Docker reports it."""
-    names = list(services)
-    found = json.loads(run("docker", "inspect", *map(container, names)))
-    return {name: each["State"] for name, each in zip(names, found, strict=True)}
-
-
 def healthy(services: Iterable[str]) -> bool:
     """Runs the health check of each service, and raises if one fails. Docker runs the same check,
     but only every few seconds."""
@@ -187,7 +180,8 @@ def healthy(services: Iterable[str]) -> bool:
 
 def assert_exited_cleanly(services: Iterable[str]) -> None:
     """Asserts that all these services have exited with code 0."""
-    for name, state in states(services).items():
+    for name in services:
+        state = inspect(name)["State"]
         assert (state["Status"], state["ExitCode"]) == ("exited", 0), name
 
 
