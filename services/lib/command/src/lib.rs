@@ -163,7 +163,8 @@ impl Commands {
         let start =
             |line| self.start_example(&format!("ensemble {system} {line}"), frontend.clone());
         let overview = self.overview.map(start).transpose()?;
-        Ok(status::start(system, overview, frontend))
+        let work = |session| async move { status::run(&session, &system, overview).await };
+        Ok(Execution::new(frontend, work))
     }
 }
 

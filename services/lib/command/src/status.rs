@@ -1,7 +1,5 @@
 //! `ensemble SYSTEM status`, for every system that doesn't define a more specific one.
 
-use std::sync::Arc;
-
 use chassis::client::channel::describe;
 use chassis::client::health::{self, READINESS};
 use clap::Command;
@@ -10,7 +8,7 @@ use serde_json::Value;
 use tokio_stream::StreamExt as _;
 
 use crate::watch::view;
-use crate::{Cell, Color, Execution, Failure, Frontend, Node, Output, Session, Table, paint};
+use crate::{Cell, Color, Execution, Failure, Node, Output, Session, Table, paint};
 
 pub(crate) const NAME: &str = "status";
 
@@ -34,15 +32,11 @@ pub(crate) fn definition() -> Command {
 }
 
 /// Lists the nodes of a system, followed by the text that the command `overview` prints.
-pub(crate) fn start(
-    system: String,
+pub(crate) async fn run(
+    session: &Session,
+    system: &str,
     overview: Option<Execution>,
-    frontend: Arc<dyn Frontend>,
-) -> Execution {
-    Execution::new(frontend, |session| async move { run(&session, &system, overview).await })
-}
-
-async fn run(session: &Session, system: &str, overview: Option<Execution>) -> Result<(), Failure> {
+) -> Result<(), Failure> {
     // All requests start at once, so that a paused node doesn't delay the others.
     let nodes = session.required_nodes(system)?.into_iter();
     let requests: Vec<_> = nodes.map(|node| tokio::spawn(request_row(session, node))).collect();
