@@ -50,6 +50,18 @@ impl Ring {
         wrapper
     }
 
+    /// Runs `lock -- sh inner` followed by `rest`. `script` of util-linux provides the terminal.
+    #[cfg(target_os = "linux")]
+    fn lock_in_terminal(&self, rest: &str) -> Process {
+        let ensemble = env!("CARGO_BIN_EXE_ensemble");
+        let address = self.nodes.address(0);
+        let line = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner {rest}");
+        let mut command = isolated("script");
+        command.args(["--quiet", "--command", &line, "/dev/null"]).env("PATH", PATH);
+        command.current_dir(self.sandbox.path()).stdout(std::process::Stdio::null());
+        Process::spawn(command.stdin(std::process::Stdio::piped()))
+    }
+
     fn has_file(&self, name: &str) -> bool {
         self.sandbox.path().join(name).exists()
     }
@@ -202,7 +214,6 @@ fn exit_code_is_kept_when_the_caller_ignores_sigchld() {
     assert_eq!(command.output().expect("started").status.code(), Some(7));
 }
 
-/// `script` of util-linux provides the terminal.
 #[cfg(target_os = "linux")]
 #[test]
 fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
@@ -213,16 +224,10 @@ fn command_reads_the_terminal_gets_ctrl_c_and_gives_the_terminal_back() {
     // without being reported as stopped, so nobody would resume it.
     let inner = "trap 'exit 6' INT; read line; : > $line; while :; do :; done";
     ring.sandbox.write("inner", inner);
-    let ensemble = env!("CARGO_BIN_EXE_ensemble");
-    let address = ring.nodes.address(0);
     // With its output in a file, the command gets the terminal only when it reads from it.
     for (name, redirection) in [("direct", ""), ("redirected", "> output")] {
-        let lock = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner");
-        let outer = format!("{lock} {redirection}; touch {name}-$?; read line; touch $line");
-        let mut command = isolated("script");
-        command.args(["--quiet", "--command", &outer, "/dev/null"]).env("PATH", PATH);
-        command.current_dir(ring.sandbox.path()).stdout(std::process::Stdio::null());
-        let mut terminal = Process::spawn(command.stdin(std::process::Stdio::piped()));
+        let rest = format!("{redirection}; touch {name}-$?; read line; touch $line");
+        let mut terminal = ring.lock_in_terminal(&rest);
         let mut keyboard = terminal.child.stdin.take().expect("a pipe");
         // Ctrl-Z and Ctrl-C.
         let keys = [format!("{name}\n"), "\x1a\x03".to_owned(), format!("{name}-end\n")];
@@ -241,13 +246,7 @@ fn ctrl_c_that_ends_the_command_also_ends_the_script_around_the_lock() {
 
     let ring = Ring::start();
     ring.sandbox.write("inner", ": > started; while :; do :; done");
-    let ensemble = env!("CARGO_BIN_EXE_ensemble");
-    let address = ring.nodes.address(0);
-    let outer = format!("{ensemble} tokenring --endpoints {address} lock -- sh inner; touch next");
-    let mut command = isolated("script");
-    command.args(["--quiet", "--command", &outer, "/dev/null"]).env("PATH", PATH);
-    command.current_dir(ring.sandbox.path()).stdout(std::process::Stdio::null());
-    let mut terminal = Process::spawn(command.stdin(std::process::Stdio::piped()));
+    let mut terminal = ring.lock_in_terminal("; touch next");
     eventually("the command runs", || ring.has_file("started").then_some(()));
     terminal.child.stdin.as_ref().expect("a pipe").write_all(b"\x03").expect("it reads");
     terminal.exit_code();
