@@ -2,16 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
-
 use crate::cluster::Topology;
 use crate::page::{Page, keys};
 
 const NODES: &str = "[...document.querySelectorAll('#drawing .glyph:not([data-node$=registry])')]";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.visit("chord");
     page.wait_until(
         "six nodes on one ring",
@@ -108,9 +105,5 @@ fn check_fingers(page: &Page) {
         &[],
     );
     page.press(keys::ESCAPE);
-    page.wait_until(
-        "no fingers",
-        "return document.querySelectorAll('#drawing .fingers path').length === 0;",
-        &[json!(null)],
-    );
+    page.expect_count("#drawing .fingers path", 0);
 }

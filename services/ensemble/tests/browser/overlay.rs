@@ -48,8 +48,7 @@ const CROSSINGS: &str = "
     });";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.visit("overlay");
     page.wait_until(
         "six processes and six edges",

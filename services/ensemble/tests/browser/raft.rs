@@ -12,8 +12,7 @@ use crate::untrusted;
 const LEADER: &str = "document.querySelector('#drawing .glyph[data-leads]')?.dataset.node";
 
 pub(crate) fn test(cluster: &mut Topology, page: &mut Page) {
-    cluster.start_console(&[]);
-    page.open(&cluster.console.address);
+    cluster.open_console(page, &[]);
     page.visit("raft");
     page.wait_until(
         "five serving nodes and one leader",
@@ -60,9 +59,8 @@ fn run_commands(cluster: &Topology, page: &Page) {
     page.command(&format!("raft get {text}"), untrusted::TEXT);
     page.expect_text("#raft-feed", &format!("get {}", untrusted::TEXT));
     untrusted::assert_not_executed(page);
-    let committed =
-        page.run("return document.querySelectorAll('#raft-log .committed').length;", &[]);
-    assert!(committed.as_u64().is_some_and(|cells| 5 <= cells), "{committed}");
+    let committed = page.count("#raft-log .committed");
+    assert!(5 <= committed, "{committed}");
 }
 
 /// Pauses the leader, and returns the next one.

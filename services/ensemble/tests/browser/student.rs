@@ -29,8 +29,7 @@ pub(crate) fn follow_the_path(page: &Page) {
         page.expect(&format!("{card} [data-node]"));
     }
     let all = catalog::simulations().map(|topic| topic.lessons.len() + topic.exercises.len());
-    let listed = page.run("return document.querySelectorAll('.contents li a').length;", &[]);
-    assert_eq!(listed, all.sum::<usize>());
+    assert_eq!(page.count(".contents li a"), all.sum::<usize>() as u64);
     let addition = "[data-topic=raft] a[href$=pre-vote]";
     page.expect_gone(addition);
     page.click("[data-topic=raft] summary");
