@@ -77,9 +77,12 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Runs until all services have ended. The first message in `signals` stops them, and the
-    /// second kills them, unless Ctrl-C needs a confirmation first.
-    pub(crate) async fn run(mut self, mut signals: mpsc::Receiver<StopSignal>) -> Result<ExitCode> {
+    /// Runs until all services have ended. The first signal stops them, and the second kills them,
+    /// unless Ctrl-C needs a confirmation first. `next_signal` must be cancel safe.
+    pub(crate) async fn run(
+        mut self,
+        next_signal: impl AsyncFnMut() -> Option<StopSignal>,
+    ) -> Result<ExitCode> {
         platform::end_children_with_this_process();
         let requests = control::listen(&self.directory);
         let screen = (!self.background).then(|| Screen::start(self.palette));
@@ -94,7 +97,7 @@ impl Supervisor {
             services.log("WARN", format!("{error:#}; services cannot be started or stopped"));
             mpsc::channel(1).1
         });
-        services.watch(&mut reports, &mut signals, &mut requests).await?;
+        services.watch(&mut reports, next_signal, &mut requests).await?;
         let result = services.finish();
         drop(services);
         drop(self.lock);
@@ -109,19 +112,6 @@ impl Supervisor {
 pub(crate) fn stop_signals() -> Result<StopSignals> {
     let signals = StopSignals::listen().and_then(StopSignals::with_hang_up);
     signals.context("cannot listen for signals")
-}
-
-/// Passes each signal on as a message.
-pub(crate) fn forward(mut signals: StopSignals) -> mpsc::Receiver<StopSignal> {
-    let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
-        loop {
-            if sender.send(signals.next().await).await.is_err() {
-                return;
-            }
-        }
-    });
-    receiver
 }
 
 /// Reserves the ports of a service for as long as the topology has it. Otherwise the OS may give
@@ -522,7 +512,7 @@ impl Services {
     async fn watch(
         &mut self,
         reports: &mut mpsc::Receiver<Report>,
-        signals: &mut mpsc::Receiver<StopSignal>,
+        mut next_signal: impl AsyncFnMut() -> Option<StopSignal>,
         requests: &mut mpsc::Receiver<PendingRequest>,
     ) -> Result<()> {
         let health_timeout = chassis::clock::sleep(HEALTH_TIMEOUT);
@@ -540,7 +530,7 @@ impl Services {
                 Some(runner) = self.runners.join_next() => {
                     self.on_ended(runner.context("a service runner failed")?)?;
                 }
-                Some(signal) = signals.recv() => self.on_signal(signal),
+                Some(signal) = next_signal() => self.on_signal(signal),
                 Some(pending) = requests.recv() => {
                     if let Some((request, responder)) = pending.accept().await {
                         self.serve(request, responder);

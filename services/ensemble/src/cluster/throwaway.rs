@@ -61,7 +61,7 @@ pub(crate) async fn with_topology<T>(
         is_foreground: false,
         started,
     };
-    let (stop, stop_requests) = mpsc::channel(1);
+    let (stop, mut stop_requests) = mpsc::channel(1);
     let work = async {
         let state = async || Ok(control::state(&directory).await?.map(without_advice));
         let result = match wait_until_healthy(DEFAULT_TIMEOUT_S, state).await {
@@ -72,7 +72,8 @@ pub(crate) async fn with_topology<T>(
         let _ = stop.send(StopSignal::Terminate).await;
         result
     };
-    let (stopped, result) = tokio::join!(supervisor.run(stop_requests), work);
+    let next_signal = async || stop_requests.recv().await;
+    let (stopped, result) = tokio::join!(supervisor.run(next_signal), work);
     let result = result?;
     stopped?;
     Ok(result)

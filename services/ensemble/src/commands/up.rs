@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::ports::Claims;
 use crate::supervisor::preflight;
-use crate::supervisor::{Supervisor, forward, stop_signals};
+use crate::supervisor::{Supervisor, stop_signals};
 
 /// Start systems and follow their logs until Ctrl-C
 ///
@@ -164,7 +164,8 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
         is_foreground: !arguments.background,
         started,
     };
-    supervisor.run(forward(stop_signals()?)).await
+    let mut signals = stop_signals()?;
+    supervisor.run(async || Some(signals.next().await)).await
 }
 
 fn with_config_and_addresses(arguments: &Arguments, context: &Context) -> Result<Context> {
