@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use chassis::status::{exhausted, invalid};
-use chassis::{Flow, Services};
+use chassis::{Flow, RpcResult, Services};
 use proto::ensemble::membership::v1::membership_service_server::{
     MembershipService, MembershipServiceServer,
 };
@@ -67,10 +67,7 @@ impl Registry {
 
 #[tonic::async_trait]
 impl MembershipService for Registry {
-    async fn register(
-        &self,
-        request: Request<RegisterRequest>,
-    ) -> Result<Response<RegisterResponse>, Status> {
+    async fn register(&self, request: Request<RegisterRequest>) -> RpcResult<RegisterResponse> {
         let member = request.into_inner().member.unwrap_or_default();
         if !(1..=100).contains(&member.id.len()) {
             return Err(invalid("member.id", "must be 1 to 100 bytes long"));
@@ -103,10 +100,7 @@ impl MembershipService for Registry {
         Ok(self.heartbeat_response(RegisterResponse { registration, epoch }))
     }
 
-    async fn renew(
-        &self,
-        request: Request<RenewRequest>,
-    ) -> Result<Response<RenewResponse>, Status> {
+    async fn renew(&self, request: Request<RenewRequest>) -> RpcResult<RenewResponse> {
         let RenewRequest { id, registration } = request.into_inner();
         let renewed = id.clone();
         if !self.write(move |state, now| state.members.renew(&renewed, registration, now)).await? {
@@ -120,13 +114,13 @@ impl MembershipService for Registry {
     async fn deregister(
         &self,
         request: Request<DeregisterRequest>,
-    ) -> Result<Response<DeregisterResponse>, Status> {
+    ) -> RpcResult<DeregisterResponse> {
         let DeregisterRequest { id, registration } = request.into_inner();
         self.write(move |state, _| state.members.deregister(&id, registration)).await?;
         Ok(Response::new(DeregisterResponse {}))
     }
 
-    async fn list(&self, _: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
+    async fn list(&self, _: Request<ListRequest>) -> RpcResult<ListResponse> {
         self.network.transmit(Flow::Incoming).await;
         let members = self.members();
         self.network.transmit(Flow::Outgoing).await;
@@ -141,7 +135,7 @@ impl ResultService for Registry {
     async fn report(
         &self,
         request: Request<pipeline::ReportRequest>,
-    ) -> Result<Response<pipeline::ReportResponse>, Status> {
+    ) -> RpcResult<pipeline::ReportResponse> {
         let square = request.into_inner().square.unwrap_or_default().into();
         let reported = self.write(|state, _| state.failover.report(square)).await?;
         reported.map_err(|reason| Status::failed_precondition(format!("{reason:#}")))?;
@@ -151,7 +145,7 @@ impl ResultService for Registry {
     async fn watch(
         &self,
         request: Request<pipeline::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> RpcResult<Self::WatchStream> {
         let pipeline::WatchRequest { mut after, follow, newest_only } = request.into_inner();
         self.network.transmit(Flow::Incoming).await;
         let registry = self.clone();

@@ -166,15 +166,12 @@ impl TextService for Service {
     async fn reverse(
         &self,
         request: Request<pb::ReverseRequest>,
-    ) -> Result<Response<pb::ReverseResponse>, Status> {
+    ) -> RpcResult<pb::ReverseResponse> {
         let response = self.reverse_text(request.into_inner().text).await?;
         Ok(rejectable(response.map(|text| pb::ReverseResponse { text })))
     }
 
-    async fn split(
-        &self,
-        request: Request<pb::SplitRequest>,
-    ) -> Result<Response<pb::SplitResponse>, Status> {
+    async fn split(&self, request: Request<pb::SplitRequest>) -> RpcResult<pb::SplitResponse> {
         let pb::SplitRequest { text, delimiter } = request.into_inner();
         let response = self.split_text(text, "delimiter", delimiter).await?;
         Ok(rejectable(response.map(|parts| pb::SplitResponse { parts })))
@@ -183,7 +180,7 @@ impl TextService for Service {
     async fn is_prime(
         &self,
         request: Request<Streaming<pb::IsPrimeRequest>>,
-    ) -> Result<Response<Self::IsPrimeStream>, Status> {
+    ) -> RpcResult<Self::IsPrimeStream> {
         let service = self.clone();
         let responses = request.into_inner().then(move |request| {
             let service = service.clone();

@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::pin::Pin;
 use std::time::Duration;
 
+use chassis::RpcResult;
 use chassis::client::CallError;
 use chassis::client::channel::Connector;
 use chassis::telemetry::Span;
@@ -259,7 +260,7 @@ impl Reverse for LegacyServer {
     async fn reverse(
         &self,
         request: Request<compat::ReverseText>,
-    ) -> Result<Response<compat::ReversedText>, Status> {
+    ) -> RpcResult<compat::ReversedText> {
         let message = request.get_ref().text.chars().rev().collect();
         Ok(Response::new(compat::ReversedText { message }))
     }
@@ -267,10 +268,7 @@ impl Reverse for LegacyServer {
 
 #[tonic::async_trait]
 impl Split for LegacyServer {
-    async fn split(
-        &self,
-        request: Request<compat::SplitText>,
-    ) -> Result<Response<compat::SplitParts>, Status> {
+    async fn split(&self, request: Request<compat::SplitText>) -> RpcResult<compat::SplitParts> {
         let compat::SplitText { text, delim } = request.get_ref();
         let parts = text.split(delim).map(String::from).collect::<Vec<_>>();
         Ok(Response::new(compat::SplitParts { number: parts.len() as i32, parts }))
@@ -284,7 +282,7 @@ impl Isprime for LegacyServer {
     async fn isprime(
         &self,
         request: Request<Streaming<compat::PrimeNumber>>,
-    ) -> Result<Response<Self::isprimeStream>, Status> {
+    ) -> RpcResult<Self::isprimeStream> {
         let responses = request.into_inner().take(2).map(|request| {
             let number = request?.num;
             let is = if (2..number).any(|factor| number % factor == 0) { "is not" } else { "is" };

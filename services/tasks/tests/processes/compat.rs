@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use chassis::RpcResult;
 use chassis::client::channel::Connector;
 use proto::compat::core::node_service_client::NodeServiceClient;
 use proto::compat::core::node_service_server::{NodeService, NodeServiceServer};
@@ -115,14 +116,11 @@ struct LegacyMaster(String);
 impl NodeService for LegacyMaster {
     type AssignTaskStream = Pin<Box<dyn Stream<Item = Result<Command, Status>> + Send>>;
 
-    async fn report_status(&self, _: Request<Action>) -> Result<Response<Command>, Status> {
+    async fn report_status(&self, _: Request<Action>) -> RpcResult<Command> {
         Ok(Response::new(Command::default()))
     }
 
-    async fn assign_task(
-        &self,
-        _: Request<Action>,
-    ) -> Result<Response<Self::AssignTaskStream>, Status> {
+    async fn assign_task(&self, _: Request<Action>) -> RpcResult<Self::AssignTaskStream> {
         // Longer than a worker waits for a native master.
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         let command = tokio_stream::once(Ok(Command { data: self.0.clone() }));

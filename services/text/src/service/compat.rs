@@ -1,12 +1,12 @@
 //! Serves the original spec's three services (`docs/origin.md`) to legacy clients.
 
-use chassis::{Services, rejectable};
+use chassis::{RpcResult, Services, rejectable};
 use proto::compat;
 use proto::compat::isprime_server::{Isprime, IsprimeServer};
 use proto::compat::reverse_server::{Reverse, ReverseServer};
 use proto::compat::split_server::{Split, SplitServer};
 use tokio_stream::StreamExt as _;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Streaming};
 
 use super::{MAX_REQUEST_BYTES, ResponseStream, Service};
 
@@ -24,7 +24,7 @@ impl Reverse for Service {
     async fn reverse(
         &self,
         request: Request<compat::ReverseText>,
-    ) -> Result<Response<compat::ReversedText>, Status> {
+    ) -> RpcResult<compat::ReversedText> {
         let response = self.reverse_text(request.into_inner().text).await?;
         Ok(rejectable(response.map(|message| compat::ReversedText { message })))
     }
@@ -32,10 +32,7 @@ impl Reverse for Service {
 
 #[tonic::async_trait]
 impl Split for Service {
-    async fn split(
-        &self,
-        request: Request<compat::SplitText>,
-    ) -> Result<Response<compat::SplitParts>, Status> {
+    async fn split(&self, request: Request<compat::SplitText>) -> RpcResult<compat::SplitParts> {
         let compat::SplitText { text, delim } = request.into_inner();
         let response = self.split_text(text, "delim", delim).await?;
         let response =
@@ -51,7 +48,7 @@ impl Isprime for Service {
     async fn isprime(
         &self,
         request: Request<Streaming<compat::PrimeNumber>>,
-    ) -> Result<Response<Self::isprimeStream>, Status> {
+    ) -> RpcResult<Self::isprimeStream> {
         let service = self.clone();
         let responses = request.into_inner().then(move |request| {
             let service = service.clone();
