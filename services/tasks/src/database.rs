@@ -317,10 +317,6 @@ async fn prepare_schema(connection: &mut AnyConnection, is_shared: bool) -> anyh
     match version {
         0 => (),
         VERSION => return Ok(transaction.commit().await?),
-        1..VERSION => bail!(
-            "it has version {version}, but this program only reads version {VERSION}; set \
-             TASKS_DATABASE to a new database"
-        ),
         _ => bail!(
             "it has version {version}, but this program only reads version {VERSION}; upgrade \
              Ensemble"

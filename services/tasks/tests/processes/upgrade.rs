@@ -49,16 +49,11 @@ async fn stored_database_keeps_its_results_and_runs_its_queued_tasks() {
 }
 
 #[tokio::test]
-async fn database_of_another_version_is_rejected_and_left_untouched() {
-    assert_is_rejected(4, "to a new database").await;
-    assert_is_rejected(99, "upgrade Ensemble").await;
-}
-
-async fn assert_is_rejected(version: i64, remedy: &str) {
+async fn database_of_a_newer_version_is_rejected_and_left_untouched() {
     let (_directory, database) = stored(5);
     sqlx::any::install_default_drivers();
     let mut connection = AnyConnection::connect(&format!("sqlite:{database}")).await.unwrap();
-    let update = sqlx::query("UPDATE version SET number = $1").bind(version);
+    let update = sqlx::query("UPDATE version SET number = 99");
     update.execute(&mut connection).await.unwrap();
     connection.close().await.unwrap();
     let before = fs::read(&database).unwrap();
@@ -69,7 +64,7 @@ async fn assert_is_rejected(version: i64, remedy: &str) {
     let output = timeout(DEADLINE, master.output()).await.unwrap().unwrap();
     let log = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(!output.status.success(), "{log}");
-    assert!(log.contains(&format!("it has version {version},")) && log.contains(remedy), "{log}");
+    assert!(log.contains("it has version 99,") && log.contains("upgrade Ensemble"), "{log}");
     assert!(fs::read(&database).unwrap() == before);
     assert!(fs::read(database + "-wal").unwrap_or_default().is_empty());
 }
