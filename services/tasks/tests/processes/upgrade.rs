@@ -8,9 +8,6 @@ use std::fs;
 use sqlx::{AnyConnection, Connection as _};
 use tasks::task::{Spec, State};
 use tempfile::TempDir;
-use testing::process::{free_address, isolated};
-use tokio::process::Command;
-use tokio::time::timeout;
 
 use crate::cluster::{DEADLINE, JobRunner, shell_command};
 
@@ -58,12 +55,8 @@ async fn database_of_a_newer_version_is_rejected_and_left_untouched() {
     connection.close().await.unwrap();
     let before = fs::read(&database).unwrap();
 
-    let mut master = Command::from(isolated(env!("CARGO_BIN_EXE_task-master")));
-    master.env("TASKS_DATABASE", &database).kill_on_drop(true);
-    master.env("TASKS_ADDRESS", free_address()).env("TASKS_REST_ADDRESS", free_address());
-    let output = timeout(DEADLINE, master.output()).await.unwrap().unwrap();
-    let log = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(!output.status.success(), "{log}");
+    let mut cluster = JobRunner::start(0, &[("TASKS_DATABASE", &database)]);
+    let log = cluster.masters.take(0).expect_failure(DEADLINE).await;
     assert!(log.contains("it has version 99,") && log.contains("upgrade Ensemble"), "{log}");
     assert!(fs::read(&database).unwrap() == before);
     assert!(fs::read(database + "-wal").unwrap_or_default().is_empty());
