@@ -40,6 +40,14 @@ fn start(address: &str) -> Process {
     Process::start(env!("CARGO_BIN_EXE_text-server"), [("TEXT_ADDRESS", address)])
 }
 
+/// Starts a server, waits until it responds, and returns it with its address.
+async fn start_serving() -> (Process, String) {
+    let address = free_address();
+    let server = start(&address);
+    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    (server, address)
+}
+
 fn client(addresses: &[String]) -> Client {
     Client::new(Connector::new(None), addresses, DEADLINE).expect("addresses")
 }
@@ -58,8 +66,7 @@ async fn requests_fail_over_to_the_next_server_when_one_dies() {
 
 #[tokio::test]
 async fn client_that_stops_reading_is_rejected_and_leaves_room_for_others() {
-    let address = free_address();
-    let _server = start(&address);
+    let (_server, address) = start_serving().await;
     let other = client(std::slice::from_ref(&address));
     let text = "x".repeat(64 << 10);
     other.split(&text, ",").await.expect("a response");
@@ -102,9 +109,7 @@ fn setting_that_is_not_utf8_is_rejected() {
 #[tokio::test]
 async fn silent_server_leaves_time_for_the_next() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = free_address();
-    let _server = start(&address);
-    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    let (_server, address) = start_serving().await;
     let addresses = [silent.local_addr().expect("an address").to_string(), address];
     let client = Client::new(Connector::new(None), &addresses, Duration::from_secs(10));
     // A slow link could need longer for this than the whole deadline allows.
@@ -114,9 +119,7 @@ async fn silent_server_leaves_time_for_the_next() {
 
 #[tokio::test]
 async fn server_behind_a_slow_link_does_not_count_as_silent() {
-    let address = free_address();
-    let _server = start(&address);
-    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    let (_server, address) = start_serving().await;
     // Each server's share of the deadline is a second, but each direction takes two.
     let addresses = vec![slow_link::to(&address, 250_000).await; DEADLINE.as_secs() as usize];
     let text = "x".repeat(500_000);
@@ -125,9 +128,7 @@ async fn server_behind_a_slow_link_does_not_count_as_silent() {
 
 #[tokio::test]
 async fn gzip_request_is_accepted_up_to_the_services_limit() {
-    let address = free_address();
-    let _server = start(&address);
-    client(std::slice::from_ref(&address)).reverse("").await.expect("it has started");
+    let (_server, address) = start_serving().await;
     let channel = Connector::new(None).connect(&address, DEADLINE).await.expect("a connection");
     let mut client = TextServiceClient::new(channel).send_compressed(CompressionEncoding::Gzip);
     let response = client.reverse(ReverseRequest { text: "ab".into() }).await;
@@ -141,8 +142,7 @@ async fn gzip_request_is_accepted_up_to_the_services_limit() {
 
 #[tokio::test]
 async fn text_beyond_the_limit_is_rejected_with_the_reason() {
-    let address = free_address();
-    let _server = start(&address);
+    let (_server, address) = start_serving().await;
     let client = client(&[address]);
     let longest = "ab".repeat(MAX_TEXT_BYTES / 2);
     assert_eq!(client.reverse(&longest).await.expect("within the limit").len(), MAX_TEXT_BYTES);
@@ -217,9 +217,7 @@ async fn quiet_log_leaves_no_hole_in_a_trace_and_unsampled_work_starts_none() {
 
 #[tokio::test]
 async fn legacy_clients_are_served() {
-    let address = free_address();
-    let _server = start(&address);
-    client(std::slice::from_ref(&address)).reverse("").await.expect("it serves");
+    let (_server, address) = start_serving().await;
     let channel = Connector::new(None).connect(&address, DEADLINE).await.expect("connected");
     let text = compat::ReverseText { text: "some text".into() };
     let reversed = ReverseClient::new(channel.clone()).reverse(text).await;
