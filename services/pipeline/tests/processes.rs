@@ -83,19 +83,20 @@ impl Pipeline {
         Shell::new(pipeline_tools::SYSTEM.commands, &addresses.collect::<Vec<_>>())
     }
 
-    /// Registers a listener that the test itself serves.
-    async fn register(&self, role: &str, server: &TcpListener) {
+    /// Registers a listener that the test itself serves, and returns it.
+    async fn register(&self, role: &str) -> TcpListener {
+        let server = TcpListener::bind("127.0.0.1:0").expect("a port");
         let id = role.to_owned();
         let role = role.to_owned();
         let address = server.local_addr().expect("an address").to_string();
         let member = Member { id, role, address, ttl_ms: TTL_MS, ..Member::default() };
         self.client.register(&member).await.expect("registered");
+        server
     }
 
     /// Registers a source that sends 1, 2, 3 and so on.
     async fn add_counting_source(&self) {
-        let server = TcpListener::bind("127.0.0.1:0").expect("a port");
-        self.register("source", &server).await;
+        let server = self.register("source").await;
         thread::spawn(move || {
             for (number, stream) in (1..).zip(server.incoming()) {
                 let mut stream = stream.expect("a connection");
@@ -251,8 +252,7 @@ async fn certificates_of_a_directory_are_reloaded() {
 async fn worker_that_times_out_gets_later_numbers() {
     let mut pipeline = Pipeline::start();
     pipeline.add_counting_source().await;
-    let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
-    pipeline.register("worker", &slow).await;
+    let slow = pipeline.register("worker").await;
     thread::spawn(move || {
         // The first number gets no response.
         let _late = slow.accept().expect("a number");
@@ -392,9 +392,8 @@ async fn faulty_peer_is_named_until_it_recovers_or_stops_cleanly() {
 async fn legacy_source_and_worker_get_no_trace_context() {
     let collector = Collector::start();
     let mut pipeline = Pipeline::start();
-    let [source, worker] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    pipeline.register("source", &source).await;
-    pipeline.register("worker", &worker).await;
+    let source = pipeline.register("source").await;
+    let worker = pipeline.register("worker").await;
     pipeline.nodes.run_with("master", &[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", &collector.url())]);
     for (server, response, request) in [(source, "7", ""), (worker, "49", "7")] {
         server.set_nonblocking(true).expect("set");
