@@ -237,6 +237,10 @@ pub struct Transfer {
 }
 
 impl Transfer {
+    fn new(peer: NodeId, id: u64, role: Role, phase: Phase, idle_timeout: Duration) -> Self {
+        Self { peer, id, role, phase, idle_timeout, last_received_at: Duration::ZERO, start: None }
+    }
+
     /// Creates the client side. `id` is a random connection id.
     pub fn client(
         peer: NodeId,
@@ -246,16 +250,7 @@ impl Transfer {
         handshake_timeout: Duration,
     ) -> Self {
         let role = Role::Client { client_hello, may_fall_back, idle_timeout: CLIENT_IDLE_TIMEOUT };
-        let phase = Phase::Handshake(0);
-        Self {
-            peer,
-            id,
-            role,
-            phase,
-            idle_timeout: handshake_timeout,
-            last_received_at: Duration::ZERO,
-            start: None,
-        }
+        Self::new(peer, id, role, Phase::Handshake(0), handshake_timeout)
     }
 
     /// Creates a client that uploads a file with Lab 1's messages alone. `rate_limit` is in bytes
@@ -263,15 +258,8 @@ impl Transfer {
     pub fn compat_client(peer: NodeId, name: String, size: u64, rate_limit: Option<u64>) -> Self {
         let delimiter = Delimiter::Spaced;
         let sender = compat::Sender::new(name.clone(), size, delimiter, rate_limit);
-        Self {
-            peer,
-            id: 0,
-            role: Role::Compat(compat::Message::Start { seqno: 0, name, size, delimiter }),
-            phase: Phase::CompatSending(sender),
-            idle_timeout: CLIENT_IDLE_TIMEOUT,
-            last_received_at: Duration::ZERO,
-            start: None,
-        }
+        let role = Role::Compat(compat::Message::Start { seqno: 0, name, size, delimiter });
+        Self::new(peer, 0, role, Phase::CompatSending(sender), CLIENT_IDLE_TIMEOUT)
     }
 
     /// Sets the client's idle timeout for the time after the handshake.
@@ -297,15 +285,7 @@ impl Transfer {
         let id = server_hello.connection_id;
         let start = Some(server_hello.from);
         let role = Role::Server { initial_id, server_hello, overhead: client_hello.overhead };
-        Self {
-            peer,
-            id,
-            role,
-            phase,
-            idle_timeout: HANDSHAKE_TIMEOUT,
-            last_received_at: Duration::ZERO,
-            start,
-        }
+        Self { start, ..Self::new(peer, id, role, phase, HANDSHAKE_TIMEOUT) }
     }
 
     /// Creates the server side for the start message of a legacy client. `rate_limit` is in bytes
@@ -318,17 +298,7 @@ impl Transfer {
         let compat::Message::Start { seqno, size, delimiter, .. } = start else { return None };
         let receiver = compat::Receiver::new(seqno, size, delimiter, rate_limit);
         let phase = Phase::CompatReceiving(receiver);
-        let role = Role::Compat(start);
-        let idle_timeout = compat::IDLE_TIMEOUT;
-        Some(Self {
-            peer,
-            id: 0,
-            role,
-            phase,
-            idle_timeout,
-            last_received_at: Duration::ZERO,
-            start: None,
-        })
+        Some(Self::new(peer, 0, Role::Compat(start), phase, compat::IDLE_TIMEOUT))
     }
 
     /// Whether this transfer uses the stop-and-wait protocol, which has no hash and no attributes.
