@@ -121,7 +121,6 @@ pub(crate) struct Connection {
     pub(crate) port: u64,
     pub(crate) job: JobId,
     pub(crate) is_client: bool,
-    pub(crate) is_stop_and_wait: bool,
     /// The file to send. A receiver writes to the partial file of its job.
     pub(crate) source: Option<Content>,
     pub(crate) size: u64,
@@ -135,7 +134,6 @@ impl Connection {
     /// A server's side that receives.
     fn new(transfer: Transfer, peer: NodeId, port: u64, job: JobId, size: u64) -> Self {
         Self {
-            is_stop_and_wait: transfer.is_stop_and_wait(),
             transfer,
             peer,
             port,

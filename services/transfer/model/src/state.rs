@@ -49,8 +49,7 @@ impl State {
 
 impl TransferState {
     fn new(id: u64, connection: &Connection) -> Self {
-        let Connection { peer, is_client, is_stop_and_wait, is_stored, size, writes, .. } =
-            *connection;
+        let Connection { peer, is_client, is_stored, size, writes, .. } = *connection;
         let view = connection.transfer.view();
         Self {
             id,
@@ -58,7 +57,7 @@ impl TransferState {
             port: connection.port.to_string(),
             is_client,
             is_sender: connection.source.is_some(),
-            is_stop_and_wait,
+            is_stop_and_wait: connection.transfer.is_stop_and_wait(),
             is_stored,
             size,
             done: view.done,
