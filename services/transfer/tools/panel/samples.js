@@ -7,7 +7,7 @@ import { list, number, record, text } from "/page/values.js";
 const SAMPLE_MS = 200;
 const SAMPLES_LIMIT = 1000;
 const TRANSFERS_LIMIT = 200;
-/** The throughput and the loss are means over this time. */
+/** The throughput is a mean over this time. */
 const MEAN_MS = 1000;
 /** A client gives up after this time without a response. */
 export const IDLE_TIMEOUT_MS = 30_000;
@@ -21,7 +21,7 @@ export function connectionsOf(node) {
 }
 
 export class Recorder {
-  /** Each has `server`, `name`, `size`, `isUpload`, `began`, `ids` and `samples`. */
+  /** Each has `server`, `name`, `size`, `began`, `ids` and `samples`. */
   transfers = [];
   /** The periods in which a server was down or partitioned. */
   outages = [];
@@ -49,14 +49,14 @@ export class Recorder {
   transferOf(server, view, at) {
     const known = this.transfers.findLast((transfer) => transfer.ids.includes(view.id));
     if (known) return known;
-    const [name, size, isUpload] = [text(view.name), number(view.size), view.is_upload === true];
+    const name = text(view.name);
+    const size = number(view.size);
     const isResumed = (transfer) =>
       view.resumed_from > 0 && transfer.name === name && transfer.size === size;
     const transfer = this.transfers.findLast(isResumed) ?? {
       server,
       name,
       size,
-      isUpload,
       began: at,
       ids: [],
       samples: [],
@@ -87,7 +87,6 @@ function addSample(transfer, view, at) {
     throughput: before
       ? (Math.max(0, done - before.done) * 1000) / Math.max(SAMPLE_MS, at - before.at)
       : 0,
-    loss: before ? (lost - before.lost) / Math.max(1, sent - before.sent) : 0,
     rate: number(view.rate),
     cwnd: number(view.cwnd),
     inFlight: number(view.in_flight),
