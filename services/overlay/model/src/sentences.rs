@@ -143,15 +143,11 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
                 Message::Heartbeat { .. } | Message::Piece { .. } | Message::PieceReceived { .. }
             )
     );
-    let node = name(step.node);
     let Some(last) = actions.pop() else {
-        return Sentence {
-            is_routine: is_background,
-            ..Sentence::new(format!("{node} {cause}"), rule)
-        };
+        return Sentence { is_routine: is_background, ..step.sentence(cause, rule) };
     };
     actions.insert(0, cause);
-    Sentence::new(format!("{node} {}, and {last}", actions.join(", ")), rule)
+    step.sentence(format!("{}, and {last}", actions.join(", ")), rule)
 }
 
 fn on_work_done(step: &Step<'_>) -> (String, Rule) {

@@ -199,12 +199,9 @@ pub(crate) fn explain(step: &Step<'_>) -> Sentence {
     let mut clauses: Vec<_> = [text].into_iter().chain(actions).collect();
     clauses.retain(|clause| !clause.is_empty());
     let last = clauses.pop().unwrap_or("has nothing to send".to_owned());
-    let text = if clauses.is_empty() {
-        format!("{} {last}", step.node)
-    } else {
-        format!("{} {}, and {last}", step.node, clauses.join(", "))
-    };
-    Sentence { is_routine, ..Sentence::new(text, rule) }
+    let words =
+        if clauses.is_empty() { last } else { format!("{}, and {last}", clauses.join(", ")) };
+    Sentence { is_routine, ..step.sentence(words, rule) }
 }
 
 fn on_timeout(
