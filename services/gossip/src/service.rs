@@ -14,7 +14,7 @@ use chassis::{
     log_limited, rejectable,
 };
 use gossip_protocol::{
-    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, Spread, State,
+    Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, State,
     TEXT_LIMIT,
 };
 use proto::ensemble::gossip::v1 as pb;
@@ -40,7 +40,7 @@ pub(crate) struct Service(Arc<Shared>);
 struct Shared {
     inbox: Inbox<Gossip>,
     peers: Peers<Gossip>,
-    pending: PendingRequests<Gossip, Outcome>,
+    pending: PendingRequests<Gossip, Notification>,
     learned: broadcast::Sender<Rumor>,
     lists: Semaphore,
     /// False while the node is catching up after its start.
@@ -49,13 +49,6 @@ struct Shared {
     prints_texts: bool,
     events: Events,
     shutdown: Shutdown,
-}
-
-/// The outcome of a request.
-enum Outcome {
-    Published(Spread),
-    Rejected(Rejection),
-    Read(Vec<Rumor>),
 }
 
 /// A node as the transport knows it.
@@ -216,7 +209,7 @@ impl Service {
         request: impl FnOnce(RequestId) -> Request,
     ) -> Result<pb::PublishResponse, Status> {
         match self.0.pending.call(request).await {
-            Some(Outcome::Published(spread)) => Ok(pb::PublishResponse {
+            Some(Notification::Published(_, spread)) => Ok(pb::PublishResponse {
                 version: format!("{:?}", spread.version),
                 members: spread.members as u32,
                 reached: spread.reached.len() as u32,
@@ -225,16 +218,16 @@ impl Service {
                 half_us: spread.time_to_us(spread.members.div_ceil(2)),
                 all_us: spread.time_to_us(spread.members),
             }),
-            Some(Outcome::Rejected(rejection)) => Err(rejected(key, rejection)),
-            Some(Outcome::Read(_)) | None => Err(stopping()),
+            Some(Notification::Rejected(_, rejection)) => Err(rejected(key, rejection)),
+            Some(_) | None => Err(stopping()),
         }
     }
 
     async fn read(&self, prefix: &str) -> Result<Vec<Rumor>, Status> {
         match self.0.pending.call(|request_id| Request::Read(request_id, prefix.into())).await {
-            Some(Outcome::Read(found)) => Ok(found),
-            Some(Outcome::Rejected(rejection)) => Err(rejected(prefix, rejection)),
-            Some(Outcome::Published(_)) | None => Err(stopping()),
+            Some(Notification::Read(_, found)) => Ok(found),
+            Some(Notification::Rejected(_, rejection)) => Err(rejected(prefix, rejection)),
+            Some(_) | None => Err(stopping()),
         }
     }
 }
@@ -263,14 +256,10 @@ impl EffectHandler<Gossip> for Service {
                 self.0.is_ready.send_replace(true);
             }
             Notification::Learned(rumor) => self.on_learned(rumor),
-            Notification::Published(request_id, spread) => {
-                self.0.pending.complete(request_id, Outcome::Published(spread));
-            }
-            Notification::Rejected(request_id, rejection) => {
-                self.0.pending.complete(request_id, Outcome::Rejected(rejection))
-            }
-            Notification::Read(request_id, found) => {
-                self.0.pending.complete(request_id, Outcome::Read(found))
+            Notification::Published(request_id, _)
+            | Notification::Rejected(request_id, _)
+            | Notification::Read(request_id, _) => {
+                self.0.pending.complete(request_id, notification)
             }
         }
     }
