@@ -15,7 +15,7 @@ use rand10::{RngExt as _, SeedableRng as _};
 
 use crate::membership::Membership;
 use crate::shuffle::Shuffle;
-use crate::{Gossip, MemberId, Message, Notification, State};
+use crate::{Config, Gossip, MemberId, Message, Notification, State};
 
 /// A node with this many peers ignores further registrations.
 const PEERS_LIMIT: usize = 1_000;
@@ -29,7 +29,7 @@ pub(crate) struct Group {
     pub(crate) swim: Option<Membership>,
     shuffle: Option<Shuffle>,
     /// How many partners a node has in a round.
-    pub(crate) fanout: usize,
+    fanout: usize,
     /// The members that the host reports as slow: see `slow_members.rs`.
     pub(crate) slow: BTreeSet<NodeId>,
     random: StdRng,
@@ -40,24 +40,25 @@ fn peer(node: NodeId, address: Arc<str>) -> MemberId {
 }
 
 impl Group {
-    pub(crate) fn new(me: MemberId, named: BTreeMap<NodeId, Arc<str>>, seed: u64) -> Self {
-        let random = StdRng::seed_from_u64(seed);
+    pub(crate) fn new(
+        config: Config,
+        me: MemberId,
+        named: BTreeMap<NodeId, Arc<str>>,
+        seed: u64,
+    ) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
         let others = named.into_iter().filter(|(node, _)| *node != me.node);
-        let peers: Vec<_> = others.map(|(node, address)| peer(node, address)).collect();
+        let named: Vec<_> = others.map(|(node, address)| peer(node, address)).collect();
+        let (peers, swim) = if config.additions.swim {
+            // SWIM finds the members itself, beginning with the named peers.
+            (Vec::new(), Some(Membership::new(me.clone(), named, random.random())))
+        } else {
+            (named, None)
+        };
         let unconfirmed = peers.iter().map(|peer| peer.node).collect();
-        let slow = BTreeSet::new();
-        Self { me, peers, unconfirmed, swim: None, shuffle: None, fanout: 1, slow, random }
-    }
-
-    /// Lets SWIM find the members, beginning with the named peers.
-    pub(crate) fn add_swim(&mut self) {
-        let seeds = std::mem::take(&mut self.peers);
-        self.unconfirmed.clear();
-        self.swim = Some(Membership::new(self.me.clone(), seeds, self.random.random()));
-    }
-
-    pub(crate) fn add_shuffle(&mut self) {
-        self.shuffle = Some(Shuffle::default());
+        let shuffle = config.additions.shuffle.then(Shuffle::default);
+        let fanout = config.fanout.get() as usize;
+        Self { me, peers, unconfirmed, swim, shuffle, fanout, slow: BTreeSet::new(), random }
     }
 
     /// Picks the partners for a round: one in the paper, and several different ones with a higher

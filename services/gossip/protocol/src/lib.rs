@@ -169,14 +169,7 @@ impl Gossip {
             Variant::Course => Variation::default(),
         };
         let site = Site::new(variation, config.k, config.round, random.random());
-        let mut group = Group::new(me, peers, random.random());
-        group.fanout = config.fanout.get() as usize;
-        if config.additions.swim {
-            group.add_swim();
-        }
-        if config.additions.shuffle {
-            group.add_shuffle();
-        }
+        let group = Group::new(config, me, peers, random.random());
         let can_catch_up = config.additions.anti_entropy && config.additions.swim;
         Self {
             config,
