@@ -71,6 +71,7 @@ struct Delivery {
     witnesses: Vec<(NodeId, u64, usize)>,
 }
 
+#[derive(Default)]
 pub(crate) struct Invariants {
     initial_members: BTreeSet<NodeId>,
     /// Whether any other node has started.
@@ -97,20 +98,8 @@ pub(crate) struct Invariants {
 
 impl Invariants {
     pub(crate) fn new(initial_members: u64, may_forget: bool) -> Self {
-        Self {
-            initial_members: (1..=initial_members).map(NodeId).collect(),
-            has_grown: false,
-            is_state_lost: false,
-            may_forget,
-            has_forgotten: false,
-            running: BTreeMap::new(),
-            left: BTreeSet::new(),
-            order: BTreeMap::new(),
-            delivered: BTreeSet::new(),
-            sequences: BTreeMap::new(),
-            primary: ViewId::NONE,
-            counts: EventCounts::default(),
-        }
+        let initial_members = (1..=initial_members).map(NodeId).collect();
+        Self { initial_members, may_forget, ..Self::default() }
     }
 
     pub(crate) fn on_start(&mut self, node: NodeId, multicast: &Multicast) {

@@ -24,7 +24,7 @@ struct HeartbeatId {
 }
 
 /// The content of another node's last heartbeat.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PeerState {
     /// The id of its last heartbeat.
     latest: HeartbeatId,
@@ -46,24 +46,6 @@ pub(crate) struct PeerState {
     contact: Option<String>,
     /// When to forget the node, unless it is an initial member or some node hears from it first.
     pub(crate) forget_at: Duration,
-}
-
-impl Default for PeerState {
-    fn default() -> Self {
-        Self {
-            latest: HeartbeatId::default(),
-            received_at: None,
-            probe: LossProbe::default(),
-            receives_from: BTreeSet::new(),
-            slow: BTreeSet::new(),
-            view: ViewId::NONE,
-            promised: (ViewId::NONE, Duration::ZERO),
-            is_joint: false,
-            is_leaving: false,
-            contact: None,
-            forget_at: Duration::ZERO,
-        }
-    }
 }
 
 impl Multicast {

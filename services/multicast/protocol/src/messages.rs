@@ -174,6 +174,12 @@ impl ViewId {
     pub const NONE: Self = Self { generation: 0, number: 0, leader: NodeId(0), incarnation: 0 };
 }
 
+impl Default for ViewId {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
 impl Debug for ViewId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "v{}/{:?}", self.number, self.leader)
