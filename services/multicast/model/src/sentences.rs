@@ -9,7 +9,7 @@ use simulator::{Rule, Sentence, Trigger, list, rule};
 
 use crate::MulticastModel;
 use crate::labels::{delivered, quote, texts, timestamp};
-use crate::textbook_sentences::GREET;
+use crate::textbook_sentences::{GREET, IR2, clock_rule};
 
 type Step<'a> = simulator::NarratedStep<'a, MulticastModel>;
 
@@ -24,12 +24,6 @@ const SEND: Rule = rule!(
     "protocol/src/lamport.rs",
     queue_own,
     "self.clock.tick()"
-);
-const RECEIVE: Rule = rule!(
-    "IR2: a receiver sets its clock past the timestamp of the message (Lamport)",
-    "protocol/src/lamport.rs",
-    receive,
-    "max(sent.0) + 1"
 );
 const ACKNOWLEDGE: Rule = rule!(
     "Each member acknowledges each text to all others, with its own clock",
@@ -311,23 +305,14 @@ fn receive(step: &Step, from: NodeId, packet: &Packet) -> Sentence {
             Sentence::new(text, FIFO)
         }
         [batch] => {
-            let own = before.clock;
-            let sent = batch.timestamp.clock.count();
-            let text = format!(
-                "queues {} {}, and sets its clock to max({own}, {sent}) + 1 = {}",
-                texts([batch]),
-                timestamp(batch.timestamp),
-                after.clock
-            );
-            Sentence::new(text, RECEIVE)
+            let rule = clock_rule(before.clock, batch.timestamp.clock.count(), after.clock);
+            let timestamp = timestamp(batch.timestamp);
+            Sentence::new(format!("queues {} {timestamp}, and {rule}", texts([batch])), IR2)
         }
         _ => {
             let texts = texts(new);
             let clock = after.clock;
-            Sentence::new(
-                format!("queues {texts} from {from}, and sets its clock to {clock}"),
-                RECEIVE,
-            )
+            Sentence::new(format!("queues {texts} from {from}, and sets its clock to {clock}"), IR2)
         }
     }
 }

@@ -39,7 +39,7 @@ const TELL: Rule = rule!(
     on_event,
     "if let Event::Tell"
 );
-const IR2: Rule = rule!(
+pub(crate) const IR2: Rule = rule!(
     "IR2: a receiver sets its clock past the timestamp of the message (Lamport)",
     "protocol/src/lamport.rs",
     receive,
@@ -154,7 +154,7 @@ fn name_tag(name: &str) -> &str {
     if name.len() <= 3 { name } else { "" }
 }
 
-fn clock_rule(own: u32, sent: u32, result: u32) -> String {
+pub(crate) fn clock_rule(own: u32, sent: u32, result: u32) -> String {
     format!("sets its clock to max({own}, {sent}) + 1 = {result}")
 }
 
