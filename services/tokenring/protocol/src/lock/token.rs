@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The state of the token while this node holds it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TokenState {
     pub(crate) received_at: Duration,
     /// The time of the last announcement, by any holder.
@@ -38,18 +38,7 @@ pub(crate) struct TokenState {
 
 impl TokenState {
     pub(crate) fn new(now: Duration, grants_left: usize) -> Self {
-        let received_at = now;
-        let announced_at = now;
-        let requesters = BTreeMap::new();
-        Self {
-            received_at,
-            announced_at,
-            has_announced: false,
-            requesters,
-            skipped: BTreeSet::new(),
-            grants_left,
-            lock: None,
-        }
+        Self { received_at: now, announced_at: now, grants_left, ..Self::default() }
     }
 }
 
