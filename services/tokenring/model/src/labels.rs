@@ -1,4 +1,4 @@
-//! Descriptions of requests, nodes and messages. A fencing token is written `tROUND.CREATOR.COUNT`.
+//! Descriptions of requests, nodes and messages.
 
 use simulator::{Label, list};
 use tokenring_protocol::{FencingToken, Lock, Message, Request, View, Vote, VoteRequest};

@@ -92,7 +92,7 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
     if history.faults.iter().any(|fault| fault.kind == FaultKind::Partition) {
         results.insert(2, check_minority(&locks, history));
     }
-    // The simulator runs no commands.
+    // The textbook workload runs no commands.
     if history.of("lock").any(|(_, lock)| lock.parse_input::<Request>().command.is_some()) {
         let commands = locks.iter().filter(|lock| lock.is_for_command()).count();
         let title = "The command of `lock` has ended before the next client gets the lock";
