@@ -10,4 +10,4 @@ pub mod client;
 mod role;
 mod service;
 
-pub use self::role::{FORGET_AFTER, NODE, ROLES};
+pub use self::role::{NODE, ROLES};

@@ -15,7 +15,7 @@ use crate::service::{LinkHooks, Service, parse_members};
 
 /// A node that joined later no longer counts toward a majority once it has been suspected for this
 /// long.
-pub const FORGET_AFTER: Duration = Duration::from_secs(30);
+const FORGET_AFTER: Duration = Duration::from_secs(30);
 /// How long a node tries to leave the group at shutdown.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The history that a node keeps for rejoining nodes, in bytes.
