@@ -5,7 +5,7 @@
 //! # Guarantees
 //!
 //! The same seed, members, fault profile and calls produce the same run, with an identical
-//! [trace](Simulator::trace). If a test panics, the simulator prints its seed and time.
+//! [trace](Simulator::take_trace). If a test panics, the simulator prints its seed and time.
 //!
 //! - **Messages** may be lost, duplicated, delayed and reordered, but not altered or forged. They
 //!   may arrive after their sender has crashed or their receiver has restarted.
@@ -328,12 +328,7 @@ impl<P: Protocol> Simulator<P> {
         self.trace.get_or_insert_default();
     }
 
-    /// Returns the trace, with one line per input, effect or fault.
-    pub fn trace(&self) -> &str {
-        self.trace.as_deref().unwrap_or_default()
-    }
-
-    /// Returns the trace and clears it.
+    /// Returns the trace, with one line per input, effect or fault, and clears it.
     pub fn take_trace(&mut self) -> String {
         self.trace.as_mut().map(std::mem::take).unwrap_or_default()
     }
