@@ -248,13 +248,13 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// A message must take some time, or two nodes could answer each other forever in one instant.
 fn loop_time(word: &str) -> Result<Duration> {
     let time = duration(word)?;
     ensure!(MIN_LOOP_TIME <= time, "the time must be at least {MIN_LOOP_TIME:?}");
     Ok(time)
 }
 
+/// A message must take some time, or two nodes could answer each other forever in one instant.
 fn latency(word: &str) -> Result<Duration> {
     let latency = duration(word)?;
     ensure!(!latency.is_zero(), "a latency must be greater than zero");
