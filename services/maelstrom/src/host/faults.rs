@@ -64,15 +64,8 @@ impl Host {
                 self.effects.push(Effect::SetPaused(node, true));
             }
         }
-        self.faults.push(Fault {
-            kind,
-            nodes: groups.hit.iter().map(|node| self.names.nodes[*node].clone()).collect(),
-            description,
-            began_us: self.now_us,
-            ended_us: u64::MAX,
-            recovered_us: u64::MAX,
-            problem: None,
-        });
+        let nodes = Vec::from_iter(groups.hit.iter().map(|node| self.names.nodes[*node].as_str()));
+        self.faults.push(Fault { description, ..Fault::new(kind, &nodes, self.now_us..u64::MAX) });
         self.active.push(ActiveFault { index: self.faults.len() - 1, groups });
     }
 
