@@ -135,8 +135,11 @@ export class Nemesis {
 
   /** A node blocks both directions, so the nodes on this machine are enough to cut the link. */
   cutLink() {
-    const fault = { fault: "partition", peers: this.remote.map((node) => node.name) };
-    return Promise.all(this.nearSide.map((node) => injectFault(node.key, fault)));
+    const cut = ({ key, system }) => {
+      const peers = this.remote.filter((node) => node.system === system).map((node) => node.name);
+      return injectFault(key, { fault: "partition", peers });
+    };
+    return Promise.all(this.nearSide.map(cut));
   }
 
   /** Heals every node, because both ends of a link may block it. */
