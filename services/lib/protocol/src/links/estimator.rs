@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::HINT_INTERVAL;
+use super::{HINT_INTERVAL, MARGIN_LIMIT, PING_INTERVAL};
 
 /// The round trip is the median of this many samples, so that one late pong doesn't change it.
 const SAMPLES: usize = 3;
@@ -102,9 +102,12 @@ impl Estimator {
         !self.samples.is_empty() && self.missed_pings < self.missed_limit()
     }
 
-    /// A peer that often misses pings must miss more of them to count as silent.
+    /// A peer that often misses pings must miss more of them to count as silent. So must a distant
+    /// one: TCP sends a window of pings and then waits a round trip for their acknowledgment, or
+    /// two if one is lost. A slow node would otherwise take its job back in each of these gaps.
     fn missed_limit(&self) -> u32 {
-        MISSED_LIMIT * (1 + self.lapses.repeated())
+        let gap = self.round_trip().unwrap_or_default().saturating_mul(2).min(MARGIN_LIMIT);
+        MISSED_LIMIT * (1 + self.lapses.repeated()) + gap.div_duration_f64(PING_INTERVAL) as u32
     }
 
     /// Whether messages are queued in either direction, and still making progress.

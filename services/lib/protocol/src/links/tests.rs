@@ -104,7 +104,7 @@ fn slow_peer_returns_only_after_it_has_been_fast_for_a_while() {
 #[test]
 fn slow_node_stays_out_as_long_as_its_peers_keep_it_out_unless_they_need_it() {
     let distant = Some((400, 1));
-    for (later, seconds_out) in [([NEAR, NEAR], 11), ([FAR, None], 2)] {
+    for (later, seconds_out) in [([NEAR, NEAR], 11), ([FAR, None], 3)] {
         let mut node = Node::new(2, Duration::ZERO);
         node.run(6, &[distant, distant]);
         let is_out = |_: &u64| {
@@ -114,6 +114,17 @@ fn slow_node_stays_out_as_long_as_its_peers_keep_it_out_unless_they_need_it() {
         };
         assert_eq!((1..20).take_while(is_out).last(), Some(seconds_out), "{later:?}");
     }
+}
+
+#[test]
+fn slow_node_stays_out_between_the_bursts_of_a_very_long_link_but_not_for_good() {
+    let distant = Some((7_000, 1));
+    let mut node = Node::new(2, Duration::ZERO);
+    node.run(6, &[distant, distant]);
+    node.run(7, &[None, None]);
+    assert_eq!(node.monitor.report().closer.len(), 2);
+    node.run(10, &[distant, None]);
+    assert_eq!(node.monitor.report().closer, [NodeId(2)].into());
 }
 
 #[test]
