@@ -10,7 +10,7 @@ use chassis::telemetry::SentRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::request::{PROTOCOL, method};
+use crate::request::{BUSY, PROTOCOL, method};
 
 /// The maximum size of a response. Our own server's responses are shorter, even when they quote the
 /// request.
@@ -62,6 +62,10 @@ impl Client {
         let request = SentRequest::to(&self.address, PROTOCOL, method(line));
         let line = format!("{line}{}", request.line_suffix(self.accepts_context));
         match timeout(deadline, self.exchange(&line)).await {
+            Ok(Ok(response)) if response == BUSY => {
+                request.fail("RESOURCE_EXHAUSTED", "all workers are busy");
+                Ok(response)
+            }
             Ok(Ok(response)) if response.starts_with("error: ") => {
                 request.fail("INVALID_ARGUMENT", "the server rejected the line");
                 Ok(response)

@@ -22,6 +22,8 @@ pub(crate) fn split_sleep(line: &str) -> Option<(&str, Duration)> {
 
 /// The name of this protocol in spans and metrics.
 pub(crate) const PROTOCOL: &str = "tcp";
+/// The response of an overloaded server.
+pub(crate) const BUSY: &str = "error: all workers are busy; retry later, or raise PRIMES_WORKERS";
 
 /// Returns the name of a line's request in spans and metrics.
 pub(crate) fn method(line: &str) -> &'static str {

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::request::{MAX_DIGITS, PROTOCOL, Request, method, split_sleep};
+use crate::request::{BUSY, MAX_DIGITS, PROTOCOL, Request, method, split_sleep};
 use crate::view::{ConnectionId, View};
 
 /// The original spec's client (`docs/origin.md`) sends no newline, so its number counts as complete
@@ -28,7 +28,6 @@ const MAX_LINE_BYTES: usize = MAX_DIGITS + 64 + Span::SHORT_TEXT_LIMIT;
 /// How long a request may wait for a worker. After a burst, the workers would otherwise spend
 /// minutes on the numbers of clients that have given up.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-const BUSY: &str = "error: all workers are busy; retry later, or raise PRIMES_WORKERS";
 
 /// The server. Clones share everything.
 #[derive(Clone, Debug)]
