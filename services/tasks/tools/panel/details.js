@@ -116,7 +116,7 @@ export class TaskPage {
     patch(
       this.buttons,
       button("cancel", "Cancel", !isFinished(task)),
-      button("retry", "Retry", isFinished(task) && task.state !== "succeeded"),
+      button("retry", "Retry", ["failed", "cancelled"].includes(task.state)),
     );
     const reason = [element("b", task.state === "queued" ? "Why it is waiting: " : "Reason: ")];
     patch(

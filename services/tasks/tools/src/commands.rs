@@ -70,7 +70,7 @@ enum Tasks {
     },
     /// Cancel queued and running tasks, and lost ones whose worker may return
     Cancel(FilterOptions),
-    /// Run failed, cancelled and lost tasks again
+    /// Run failed and cancelled tasks again
     Retry(FilterOptions),
     /// Manage schedules, which create tasks from cron expressions
     #[command(subcommand)]
