@@ -194,9 +194,12 @@ async fn commands_chat_and_check() {
     client(&group, 1).author("\x1b[2J").send(&["a\nbob: b".to_owned()]).await.expect("delivered");
     let forged = shell.succeed("watch --count 4").await.text;
     assert!(forged.ends_with("\\x1b[2J: a\\nbob: b\n"), "{forged}");
-    shell.set_input(&"x".repeat(40_000));
+    shell.set_input("x".repeat(40_000));
     let endless = shell.fail("chat ann", 1).await;
     assert!(endless.contains("a line of the input is longer than"), "{endless}");
+    shell.set_input(b"valid\n\xff\nlater\n");
+    assert!(shell.fail("chat ann", 1).await.contains("a line is not UTF-8"));
+    assert!(shell.succeed("watch --count 5").await.text.ends_with("ann: valid\n"));
     assert_eq!(shell.succeed("send --all hi").await.json[0]["senders"], 3);
     let error = client(&group, 1).author("ann").send(&["x".repeat(40_000)]).await;
     let Err(CallError::Rejected(status)) = error else { panic!("{error:?}") };

@@ -23,6 +23,15 @@ fn advice_in_a_named_cluster_starts_the_peers_that_never_ran() {
     sandbox.wait_for_output("tokenring-1 is no longer waiting");
 }
 
+/// A node can't tell a peer that is gone from one that is still starting on a slow machine.
+#[test]
+fn chord_node_that_waits_for_its_peers_suggests_nothing_destructive() {
+    let sandbox = Sandbox::running(&["chord", "--nodes", "3"]);
+    sandbox.succeed(&words("fault partition chord-1"));
+    let output = sandbox.wait_for_output("waits for the nodes that stored its keys");
+    assert!(!output.contains("forget") && !output.contains("--volumes"), "{output}");
+}
+
 #[test]
 fn advice_of_the_broker_starts_its_workers() {
     let sandbox = Sandbox::running(&["broker", "--nodes", "1"]);

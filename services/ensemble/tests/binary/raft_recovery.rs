@@ -86,6 +86,7 @@ fn damaged_backup_changes_nothing_and_failed_backup_keeps_the_file() {
     assert!(Command::new("mkfifo").arg(directory.join("pipe")).status().unwrap().success());
     for command in ["backup", "restore"] {
         assert!(cluster.fail(&[command, "pipe"], 1).contains("not a regular file"), "{command}");
+        assert!(cluster.fail(&[command, "-"], 1).contains("cannot use a stream"), "{command}");
     }
     assert_eq!(cluster.succeed(&["get", "k"]), "new");
 

@@ -110,8 +110,8 @@ impl Shell {
     }
 
     /// Sets the standard input of the next command that reads it.
-    pub fn set_input(&self, text: &str) {
-        *self.nodes.input.lock().expect("not poisoned") = text.into();
+    pub fn set_input(&self, input: impl Into<Vec<u8>>) {
+        *self.nodes.input.lock().expect("not poisoned") = input.into();
     }
 
     /// Runs a command line such as `get greeting` to completion.
