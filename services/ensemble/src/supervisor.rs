@@ -15,7 +15,6 @@ pub(crate) mod summary;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
-use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -46,6 +45,7 @@ use crate::compose::sizes::Scaling;
 use crate::compose::{roles, security};
 use crate::terminal::palette::{Palette, service_color};
 use crate::terminal::time::{rfc3339, short};
+use crate::terminal::wrap::print_progress;
 
 /// The supervisor's own name in the logs.
 pub(crate) const SUPERVISOR_NAME: &str = "ensemble";
@@ -592,8 +592,7 @@ impl Services {
             self.request_stop();
             format!("also stopping {guests}, which another command started")
         };
-        // The terminal may have been closed.
-        let _ = writeln!(io::stderr(), "\nensemble: {message}");
+        print_progress(&format!("\nensemble: {message}\n"));
     }
 
     /// Stops all services. The second call kills them.

@@ -8,11 +8,10 @@ pub(crate) mod suggest;
 pub(crate) mod time;
 pub(crate) mod wrap;
 
-/// Prints a message on standard error, after the program's name. Unlike `eprintln!`, it fits the
-/// terminal, and doesn't panic if the terminal or the pipe has been closed.
+/// Prints a message on standard error, after the program's name, with [`wrap::print_progress`].
 macro_rules! notify {
     ($($arguments:tt)*) => {
-        $crate::terminal::wrap::print_message(&format!($($arguments)*))
+        $crate::terminal::wrap::print_progress(&format!("ensemble: {}\n", format!($($arguments)*)))
     };
 }
 pub(crate) use notify;

@@ -1,6 +1,5 @@
 //! `ensemble certs`: creates a certificate authority and a certificate for each service.
 
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -11,6 +10,7 @@ use crate::cluster::certificates::{
     names_of,
 };
 use crate::context::Context;
+use crate::terminal::wrap::print_line;
 
 /// Create a certificate authority (CA) and a certificate for every service
 ///
@@ -69,10 +69,9 @@ pub(crate) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let days = arguments.days;
     let out = out.display();
     let signer = if existed { "the existing authority" } else { "a new authority" };
-    let mut stdout = io::stdout();
-    writeln!(stdout, "{count} certificates for {days} days, signed by {signer}, in {out}")?;
+    print_line(format!("{count} certificates for {days} days, signed by {signer}, in {out}"))?;
     let option =
         if arguments.out.is_some() { format!("--certs {out}") } else { "--tls".to_owned() };
-    writeln!(stdout, "use them with `ensemble up {option}`, and keep {out}/ca.key private")?;
+    print_line(format!("use them with `ensemble up {option}`, and keep {out}/ca.key private"))?;
     Ok(ExitCode::SUCCESS)
 }

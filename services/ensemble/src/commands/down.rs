@@ -1,7 +1,6 @@
 //! `ensemble down`: stops systems or the whole cluster, and deletes their data on request.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use crate::context::Context;
 use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::StateDirectory;
 use crate::terminal::time::short;
-use crate::terminal::wrap::fit;
+use crate::terminal::wrap::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -83,13 +82,12 @@ async fn stop(
         }
         containers::reject(context, verb, targets).await
     };
-    let mut out = io::stdout();
     // Only a running process holds the lock.
     let Some(pid) = directory.holder()? else {
         point_to_containers(&targets).await?;
         temporary::remove_leftovers(directory).await?;
         let others = context.other_clusters().map(|others| format!("; {others}"));
-        writeln!(out, "the cluster is not running{}", others.unwrap_or_default())?;
+        print_line(format!("the cluster is not running{}", others.unwrap_or_default()))?;
         return Ok(Vec::new());
     };
     if targets.is_empty() {
@@ -106,7 +104,7 @@ async fn stop(
     for (name, target) in arguments.targets.iter().zip(targets) {
         if systems().any(|system| system == name && !state.systems().contains(system)) {
             point_to_containers(&[target]).await?;
-            writeln!(out, "{name} is not running")?;
+            print_line(format!("{name} is not running"))?;
         } else {
             present.push(target);
         }
@@ -172,8 +170,8 @@ async fn delete_data(
     directory.delete_volumes(&volumes)?;
     let names = volumes.iter().filter_map(|volume| volume.file_name()?.to_str());
     match names.collect::<Vec<_>>().join(", ") {
-        names if names.is_empty() => writeln!(io::stdout(), "there is no data to delete")?,
-        names => writeln!(io::stdout(), "{}", fit(format!("deleted the volumes {names}")))?,
+        names if names.is_empty() => print_line("there is no data to delete".into())?,
+        names => print_line(format!("deleted the volumes {names}"))?,
     }
     Ok(())
 }
@@ -199,6 +197,6 @@ async fn stop_all(directory: &StateDirectory, pid: u32, timeout: u64) -> Result<
         }
         sleep(POLL_INTERVAL).await;
     }
-    writeln!(io::stdout(), "stopped after {}", short(started.elapsed()))?;
+    print_line(format!("stopped after {}", short(started.elapsed())))?;
     Ok(())
 }

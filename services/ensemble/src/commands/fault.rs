@@ -1,6 +1,5 @@
 //! `ensemble fault`: injects faults into running services by hand, like a fault test's nemesis.
 
-use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::slice;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::notify;
 use crate::terminal::suggest::suggestion;
-use crate::terminal::wrap::fit;
+use crate::terminal::wrap::print_line;
 
 /// The longest pause that a process accepts, in milliseconds.
 const PAUSE_LIMIT_MS: u32 = 600_000;
@@ -206,7 +205,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
         Fault::Pause(group) => services.pause(&resolve(&group.services).await?).await?,
         Fault::Heal { services: names } => services.heal(names).await?,
     };
-    writeln!(io::stdout(), "{}", fit(outcome))?;
+    print_line(outcome)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -35,6 +35,7 @@ use crate::cluster::throwaway;
 use crate::compose::plan::Unit;
 use crate::context::Context;
 use crate::supervisor::stop_signals;
+use crate::terminal::wrap::print_progress;
 
 /// The valid values of `--for`.
 const DURATIONS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
@@ -427,7 +428,7 @@ impl Interruption {
         tokio::spawn(async move {
             signals.next().await;
             sender.send_replace(true);
-            show::print_progress(&format!(
+            print_progress(&format!(
                 "\nensemble: {step} and checking the history; press Ctrl-C again to exit \
                  now{remedy}\n"
             ));

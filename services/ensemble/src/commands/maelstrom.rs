@@ -22,6 +22,7 @@ use super::fault_test::show::{self, ProgressDisplay};
 use crate::context::Context;
 use crate::supervisor::stop_signals;
 use crate::terminal::notify;
+use crate::terminal::wrap::print_line;
 
 const NAME: &str = "maelstrom";
 /// The directory with the logs and the messages, beside the report.
@@ -106,7 +107,7 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
             code
         }
         Command::New { directory, language } => {
-            writeln!(io::stdout(), "{}", scaffold::create(&directory, language)?.trim_end())?;
+            print_line(scaffold::create(&directory, language)?.trim_end().to_owned())?;
             Ok(ExitCode::SUCCESS)
         }
         Command::Serve { output, port } => {
@@ -200,10 +201,7 @@ impl Test {
         if count <= runs {
             return Ok(());
         }
-        writeln!(
-            io::stdout(),
-            "This run ended the test after {runs} of {count} seeds (--test-count)."
-        )
+        print_line(format!("This run ended the test after {runs} of {count} seeds (--test-count)."))
     }
 
     /// Writes the history, the results and the report, and returns the path of the report.

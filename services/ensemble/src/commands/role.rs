@@ -1,6 +1,5 @@
 //! `ensemble role`: runs a role in this process.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -8,7 +7,7 @@ use chassis::advice::ROLE_COMMAND;
 use command::{Table, strip};
 
 use crate::compose::roles;
-use crate::terminal::wrap::fit;
+use crate::terminal::wrap::print_line;
 
 /// Run one role in this process, or list the roles
 ///
@@ -34,6 +33,6 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     for role in roles::all() {
         table.row([role.name.into(), role.about.into()]);
     }
-    writeln!(io::stdout(), "{}", fit(strip(&table.to_string())))?;
+    print_line(strip(&table.to_string()))?;
     Ok(ExitCode::SUCCESS)
 }

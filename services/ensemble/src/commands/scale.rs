@@ -14,7 +14,6 @@
 //! The steps that differ between systems are in each system's [`Membership`].
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
 use std::ops::RangeBounds;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,6 +39,7 @@ use crate::supervisor::preflight;
 use crate::supervisor::state::{Phase, ServiceState, State, StateDirectory};
 use crate::terminal::notify;
 use crate::terminal::time::short;
+use crate::terminal::wrap::print_line;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The deadline of one request to the system, in seconds.
@@ -173,7 +173,7 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     }
     let elapsed = short(started.elapsed());
     let from = if size.nodes == nodes { String::new() } else { format!(" from {}", size.nodes) };
-    writeln!(io::stdout(), "{system}: scaled{from} to {nodes} after {elapsed}")?;
+    print_line(format!("{system}: scaled{from} to {nodes} after {elapsed}"))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -243,7 +243,7 @@ impl System<'_> {
         self.directory.write_size(self.name, size.scaled_to(self.desired).with_unfinished(None))?;
         for ServiceState { service, address, .. } in self.services(size.nodes + 1..).await?.services
         {
-            writeln!(io::stdout(), "{service}: healthy at {address}")?;
+            print_line(format!("{service}: healthy at {address}"))?;
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! `ensemble stop`, `start`, `restart` and `kill`, which control individual services or systems.
 
-use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use crate::supervisor::control::{self, Request};
 use crate::supervisor::state::{Phase, State, StateDirectory};
 use crate::terminal::notify;
 use crate::terminal::time::short;
+use crate::terminal::wrap::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -267,7 +267,7 @@ impl Target {
 
     fn print_outcome(&self, outcome: &str) -> Result<ExitCode> {
         let elapsed = short(self.started.elapsed());
-        writeln!(io::stdout(), "{}: {outcome} after {elapsed}", self.state.names().join(", "))?;
+        print_line(format!("{}: {outcome} after {elapsed}", self.state.names().join(", ")))?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -6,6 +6,8 @@ use anyhow::Result;
 use clap::Arg;
 pub(crate) use simulator_ui::Arguments;
 
+use crate::terminal::wrap::print_line;
+
 const EXAMPLES: &str = "Examples:
   ensemble simulate                                  serve all lessons and print their URL
   ensemble simulate raft                             serve a Raft simulation and print its URL
@@ -25,5 +27,5 @@ pub(crate) fn offer_systems(system: Arg) -> Arg {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> Result<ExitCode> {
-    simulator_ui::run(&console::simulations(), arguments).await
+    simulator_ui::run(&console::simulations(), arguments, print_line).await
 }

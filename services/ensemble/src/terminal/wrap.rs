@@ -1,7 +1,7 @@
 //! Breaks long lines between words, so that the terminal doesn't break them in the middle of one.
 //! A command is never broken, because the user may want to copy it.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 
 use chassis::platform::terminal_width;
 use command::strip;
@@ -11,15 +11,24 @@ const MIN_COLUMN_WIDTH: usize = 20;
 
 /// Wraps a text if standard output is a terminal.
 pub(crate) fn fit(text: String) -> String {
-    let Some(width) = terminal_width() else { return text };
-    text.split('\n').map(|line| wrap(line, width)).collect::<Vec<_>>().join("\n")
+    fit_width(text, terminal_width(io::stdout()))
 }
 
-/// The implementation of [`notify!`](super::notify).
-pub(crate) fn print_message(message: &str) {
-    let line = format!("ensemble: {message}\n");
-    let line = if io::stderr().is_terminal() { fit(line) } else { line };
-    let _ = io::stderr().write_all(line.as_bytes());
+/// Prints a text on standard output, followed by a line break.
+pub(crate) fn print_line(text: String) -> io::Result<()> {
+    writeln!(io::stdout(), "{}", fit(text))
+}
+
+/// Writes a text to standard error. Unlike `eprint!`, it doesn't panic after the terminal has
+/// closed, when a command may still have to clean up.
+pub(crate) fn print_progress(text: &str) {
+    let text = fit_width(text.to_owned(), terminal_width(io::stderr()));
+    let _ = io::stderr().write_all(text.as_bytes());
+}
+
+fn fit_width(text: String, width: Option<usize>) -> String {
+    let Some(width) = width else { return text };
+    text.split('\n').map(|line| wrap(line, width)).collect::<Vec<_>>().join("\n")
 }
 
 fn wrap(line: &str, width: usize) -> String {
@@ -52,7 +61,8 @@ fn wrap(line: &str, width: usize) -> String {
 
 fn is_command(line: &str) -> bool {
     let first = line.split_whitespace().next().unwrap_or_default();
-    matches!(first, "$" | "Replay:") || (line.starts_with("  ") && first.ends_with("ensemble"))
+    let is_indented = line.starts_with("  ") && first.ends_with("ensemble");
+    matches!(first, "$" | "Replay:") || is_indented || line.contains(": ensemble ")
 }
 
 #[cfg(test)]

@@ -100,7 +100,8 @@ impl Table {
 impl Display for Table {
     /// Without a line break after the last row.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.fit(chassis::platform::terminal_width().unwrap_or(usize::MAX)))
+        let width = chassis::platform::terminal_width(std::io::stdout());
+        f.write_str(&self.fit(width.unwrap_or(usize::MAX)))
     }
 }
 

@@ -86,13 +86,16 @@ pub struct Arguments {
     port: Option<u16>,
 }
 
+/// Prints a text and a line break on standard output. The caller may fit it to a terminal.
+pub type Print = fn(String) -> io::Result<()>;
+
 /// Runs the command for one of these simulations. If it serves the page, it does not return.
 ///
 /// # Errors
 ///
 /// The system, the lesson or the script is invalid, or the port is in use.
-pub async fn run(entries: &[Entry], arguments: &Arguments) -> Result<ExitCode> {
-    execute(entries, arguments).await.map_err(|error| {
+pub async fn run(entries: &[Entry], arguments: &Arguments, print: Print) -> Result<ExitCode> {
+    execute(entries, arguments, print).await.map_err(|error| {
         // An error may quote the script. The caller needs an I/O error to recognize a closed pipe.
         if error.is::<io::Error>() { error } else { anyhow!(printable(&format!("{error:#}"))) }
     })
@@ -103,26 +106,27 @@ fn printable(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && !"\n\t".contains(letter), "\u{fffd}")
 }
 
-async fn execute(entries: &[Entry], arguments: &Arguments) -> Result<ExitCode> {
+async fn execute(entries: &[Entry], arguments: &Arguments, print: Print) -> Result<ExitCode> {
     let Some(system) = &arguments.system else {
         return serve(entries, arguments.port, |server| link(server, "", None)).await;
     };
     let entry = Entry::find(entries, system);
     let simulation = entry.context("this system has no simulation")?.simulation;
     if arguments.lessons {
-        return list(simulation);
+        print(list(simulation))?;
+        return Ok(ExitCode::SUCCESS);
     }
     if let Some(seeds) = &arguments.seeds {
-        return run_tests(simulation, arguments.test.as_deref(), seeds);
+        return run_tests(simulation, arguments.test.as_deref(), seeds, print);
     }
     if let Some(bug) = &arguments.bug {
-        return print_counterexample(&simulation.catch_bug(bug, None)?);
+        return print_counterexample(&simulation.catch_bug(bug, None)?, print);
     }
     let lesson = read_lesson(simulation, arguments)?;
     if let Some(lesson) = lesson.as_ref().filter(|_| arguments.print) {
         let mut text = String::new();
         let is_violated = simulation.write_transcript(lesson, arguments.all, &mut text);
-        write!(io::stdout(), "{}", printable(&text))?;
+        printable(&text).lines().try_for_each(|line| print(line.to_owned()))?;
         return Ok(if is_violated? { ExitCode::from(VIOLATED) } else { ExitCode::SUCCESS });
     }
     for run in lesson.iter().flat_map(Lesson::runs) {
@@ -162,25 +166,30 @@ fn seeds(text: &str) -> Result<Range<u64>> {
     seeds.context("expected a nonempty range such as 0..1000 (the end is excluded)")
 }
 
-fn run_tests(simulation: &Simulation, only: Option<&str>, seeds: &Range<u64>) -> Result<ExitCode> {
+fn run_tests(
+    simulation: &Simulation,
+    only: Option<&str>,
+    seeds: &Range<u64>,
+    print: Print,
+) -> Result<ExitCode> {
     let all = || simulation.tests().iter().map(|test| test.name).collect();
     for name in only.map_or_else(all, |name| vec![name]) {
         if let Err(counterexample) = simulation.test(name, seeds.clone())? {
-            return print_counterexample(&counterexample);
+            return print_counterexample(&counterexample, print);
         }
-        writeln!(io::stdout(), "{} {name}: seeds {seeds:?} passed", simulation.system)?;
+        print(format!("{} {name}: seeds {seeds:?} passed", simulation.system))?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_counterexample(counterexample: &Counterexample) -> Result<ExitCode> {
+fn print_counterexample(counterexample: &Counterexample, print: Print) -> Result<ExitCode> {
     let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     let command = format!("{} {}", program.display(), counterexample.open_arguments());
-    writeln!(io::stdout(), "{counterexample} To step through it:\n  {command}")?;
+    print(format!("{counterexample} To step through it:\n  {command}"))?;
     Ok(ExitCode::from(VIOLATED))
 }
 
-fn list(simulation: &Simulation) -> Result<ExitCode> {
+fn list(simulation: &Simulation) -> String {
     let lessons = simulation.all_lessons().map(|lesson| [lesson.name, lesson.title]);
     let lessons = table(["LESSON", "TITLE"], lessons);
     let parameters = simulation.parameters().into_iter().map(|parameter| {
@@ -198,7 +207,7 @@ fn list(simulation: &Simulation) -> Result<ExitCode> {
     let parameters = table(["PARAMETER", "DEFAULT", "RANGE", "MEANING"], parameters);
     let bugs = simulation.bugs().into_iter().map(|bug| [bug.name, bug.about].map(str::to_owned));
     let bugs = table(["BUG", "WHAT THE NODES DO WRONG"], bugs);
-    writeln!(io::stdout(), "{lessons}\n\n{parameters}\n\n{bugs}\n")?;
+    let mut text = format!("{lessons}\n\n{parameters}\n\n{bugs}\n");
     let tests: Vec<_> = simulation.tests().iter().map(|test| test.name).collect();
     for (title, items) in [
         ("Requests", simulation.requests),
@@ -206,10 +215,10 @@ fn list(simulation: &Simulation) -> Result<ExitCode> {
         ("Random tests", &tests),
     ] {
         if !items.is_empty() {
-            writeln!(io::stdout(), "{title}: {}", items.join(" | "))?;
+            text = format!("{text}\n{title}: {}", items.join(" | "));
         }
     }
-    Ok(ExitCode::SUCCESS)
+    text
 }
 
 fn table<const N: usize>(heading: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {

@@ -28,7 +28,7 @@ mod web;
 pub use page::files;
 
 pub use self::chapter::Chapter;
-pub use self::command::{Arguments, SCRIPT_HELP, run};
+pub use self::command::{Arguments, Print, SCRIPT_HELP, run};
 pub use self::entry::Entry;
 pub use self::program::{main, main_with_drawing};
 pub use self::recording::recording_page;

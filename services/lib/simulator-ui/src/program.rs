@@ -1,6 +1,7 @@
 //! A ready-made `main` for a project with a single simulation.
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -29,7 +30,8 @@ pub fn main_with_drawing(simulation: &'static Simulation, drawing: Files) -> Exi
 }
 
 fn run_to_end(entry: Entry, arguments: &Arguments) -> Result<ExitCode> {
-    runtime::Builder::new_current_thread().enable_all().build()?.block_on(run(&[entry], arguments))
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(run(&[entry], arguments, |text| writeln!(io::stdout(), "{text}")))
 }
 
 fn parse(system: &'static str, mut words: Vec<OsString>) -> Result<Arguments, clap::Error> {

@@ -1,6 +1,7 @@
 //! `ensemble test SYSTEM --bug NAME`: injects a bug into an algorithm in the simulator, and prints
 //! a counterexample.
 
+use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
@@ -38,21 +39,21 @@ pub(super) fn run(
     let server = SocketAddr::from((Ipv4Addr::LOCALHOST, page::DEFAULT_PORT));
     let link = simulator_ui::link_to_violation(server, system, &found.script);
 
-    let mut out = io::stdout().lock();
-    writeln!(out, "{system} with an injected bug: {}.\n\nCounterexample:", bug.about)?;
+    let mut text = format!("{system} with an injected bug: {}.\n\nCounterexample:\n", bug.about);
     for (at, sentence) in &found.events {
         let at = paint(Color::BrightBlack, format!("{:8.3} s", at.as_secs_f64()));
-        writeln!(out, "{}  {sentence}", palette.apply(at))?;
+        writeln!(text, "{at}  {sentence}")?;
     }
     let violation = format!("Violated: {}. {}.", found.invariant, found.reason);
-    writeln!(out, "\n{}\n", palette.apply(paint(Color::Red, violation)))?;
+    writeln!(text, "\n{}\n", paint(Color::Red, violation))?;
     if 1 < found.attempts {
-        write!(out, "It took {} simulations to find a violation. ", found.attempts)?;
+        writeln!(text, "It took {} simulations to find a violation.", found.attempts)?;
     }
-    writeln!(out, "Repeat this run: {command}")?;
-    writeln!(out, "Report: {}", report.display())?;
-    writeln!(out, "Step through it: ensemble {}", found.open_arguments())?;
-    writeln!(out, "  or, if the console is running: {link}")?;
+    writeln!(text, "Repeat this run: {command}")?;
+    writeln!(text, "Report: {}", report.display())?;
+    writeln!(text, "Step through it: ensemble {}", found.open_arguments())?;
+    writeln!(text, "  or, if the console is running: {link}")?;
+    write!(io::stdout(), "{}", palette.apply(text))?;
     Ok(ExitCode::from(VIOLATED))
 }
 

@@ -29,6 +29,7 @@ use super::Options;
 use super::cluster::OPERATION_TIMEOUT;
 use super::kubectl::{Kubectl, Pod};
 use crate::supervisor::ports::Claims;
+use crate::terminal::wrap::print_progress;
 
 /// The faults that delete pods. The processes inject all others into themselves.
 pub(super) const DELETIONS: [FaultKind; 2] = [FaultKind::Kill, FaultKind::KillAll];
@@ -151,15 +152,17 @@ fn check(system: &str, kubectl: &Kubectl, pods: &[Pod], connector: &Connector) -
 fn announce(kubectl: &Kubectl, pods: &[Pod], kinds: &[FaultKind], side_effects: &str) {
     let names: Vec<_> = pods.iter().map(|pod| pod.name.as_str()).collect();
     let Kubectl { context, namespace, .. } = kubectl;
-    eprintln!("Context {context}, namespace {namespace}: {}", names.join(", "));
+    let mut lines = vec![format!("Context {context}, namespace {namespace}: {}", names.join(", "))];
     if kinds.iter().any(|kind| DELETIONS.contains(kind)) {
         let how = if kinds.contains(&FaultKind::KillAll) { ", sometimes all at once" } else { "" };
-        eprintln!("The test deletes these pods and their replacements{how}, but no volumes.");
+        lines.push(format!(
+            "The test deletes these pods and their replacements{how}, but no volumes."
+        ));
     }
     if !kinds.is_empty() {
-        eprintln!("Other clients' requests will fail during the faults.");
+        lines.push("Other clients' requests will fail during the faults.".to_owned());
     }
-    eprintln!("{side_effects}");
+    print_progress(&format!("{}\n{side_effects}\n", lines.join("\n")));
 }
 
 fn confirm() -> Result<()> {

@@ -1,7 +1,7 @@
 //! The output of a fault test: its progress and its results.
 
 use std::cell::Cell;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::terminal::notify;
 use crate::terminal::time::short;
+use crate::terminal::wrap::print_progress;
 
 /// Shows the progress on standard error.
 pub(crate) struct ProgressDisplay {
@@ -72,12 +73,6 @@ impl ProgressDisplay {
             print_progress("\r\x1b[K");
         }
     }
-}
-
-/// Writes to standard error. Unlike `eprint!`, it does not panic after the terminal has closed,
-/// when the test still has to heal its faults and write its results.
-pub(crate) fn print_progress(text: &str) {
-    let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// The overall result, the result of each check, and the longest outage after each kind of fault.

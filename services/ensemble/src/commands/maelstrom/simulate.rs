@@ -13,8 +13,10 @@ use maelstrom::{Search, Shrinker, Trial};
 
 use super::{LOGS, SHRUNK, Test, command_line};
 use crate::commands::fault_test::output::Output;
-use crate::commands::fault_test::show::{self, print_progress};
+use crate::commands::fault_test::show;
 use crate::context::Context;
+use crate::terminal::notify;
+use crate::terminal::wrap::print_progress;
 
 const OWN_CLOCK: &str = "\nThis program writes its own step lines, so the tester can't see whether \
     it uses the real clock or threads. If it does, its retries came too late only because of the \
@@ -38,10 +40,10 @@ impl Test {
         });
         let print = |text: String| writeln!(io::stdout(), "{}", context.palette.apply(text));
 
-        note(&match self.test_count {
-            1 => format!("simulating seed {first}"),
-            count => format!("simulating {count} seeds, starting with {first}"),
-        });
+        match self.test_count {
+            1 => notify!("simulating seed {first}"),
+            count => notify!("simulating {count} seeds, starting with {first}"),
+        }
         let mut runs = 0;
         let on_run = |trial: &Trial| {
             runs += 1;
@@ -57,7 +59,7 @@ impl Test {
 
         let mut difference = None;
         if verdict != Verdict::Passed && !trial.is_cut_short {
-            note(&format!("seed {seed} did not pass; running it again to check that it repeats"));
+            notify!("seed {seed} did not pass; running it again to check that it repeats");
             difference = search.repeat(&trial).await?;
         }
         let shrinker = Shrinker::new(&trial).filter(|_| 0 < self.shrink_limit);
@@ -94,7 +96,7 @@ impl Test {
         output: &Output,
     ) -> Result<String> {
         let limit = self.shrink_limit;
-        note(&format!("shrinking the run for up to {limit} s; Ctrl-C keeps the smallest so far"));
+        notify!("shrinking the run for up to {limit} s; Ctrl-C keeps the smallest so far");
         let (trial, is_out_of_time) =
             shrinker.run(search, Duration::from_secs(limit.into())).await?;
         let mut early_end = String::new();
@@ -120,10 +122,6 @@ impl Test {
             report.display()
         ))
     }
-}
-
-fn note(text: &str) {
-    print_progress(&format!("ensemble: {text}\n"));
 }
 
 /// A line for each fault and each phase of a run, with its virtual time.

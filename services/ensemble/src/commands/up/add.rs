@@ -26,6 +26,7 @@ use crate::supervisor::state::{State, StateDirectory, SystemConfig};
 use crate::supervisor::stop_signals;
 use crate::supervisor::summary::summary;
 use crate::terminal::notify;
+use crate::terminal::wrap::print_line;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new supervisor may take to write its state.
@@ -71,7 +72,7 @@ pub(crate) async fn run(
     let interrupted = sizes::to_resume(&sizes, &plan, arguments.detach, directory);
     if plan.units.is_empty() {
         let names = if selection.names.is_empty() { plan.profiles } else { selection.names };
-        writeln!(io::stdout(), "{} is already running; see `ensemble ps`", names.join(", "))?;
+        print_line(format!("{} is already running; see `ensemble ps`", names.join(", ")))?;
         warn_about_foreground(arguments, &state);
         return Ok(ExitCode::SUCCESS);
     }

@@ -1,7 +1,6 @@
 //! `ensemble up --detach`: starts the supervisor in the background.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use crate::supervisor::output::LogFile;
 use crate::supervisor::state::StateDirectory;
 use crate::supervisor::summary::summary;
 use crate::supervisor::{SUPERVISOR_NAME, control};
+use crate::terminal::wrap::print_line;
 
 /// Runs this command again in the background and waits until all services are healthy. If this
 /// takes too long, the services continue to run.
@@ -65,7 +65,7 @@ pub(crate) async fn run(
     let state = wait_until_healthy(arguments.timeout, state).await?;
     let text = context.palette.apply(summary(&state, started.elapsed(), directory));
     let hint = directory.address_commands("stop it with `ensemble down`");
-    writeln!(io::stdout(), "{text}\n{hint}")?;
+    print_line(format!("{text}\n{hint}"))?;
     Ok(ExitCode::SUCCESS)
 }
 

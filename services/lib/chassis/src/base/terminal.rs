@@ -25,7 +25,8 @@ pub struct Output;
 impl Write for Output {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let mut stdout = io::stdout().lock();
-        match HAS_INPUT_LINE.load(Ordering::Relaxed).then(platform::terminal_width).flatten() {
+        let has_input_line = HAS_INPUT_LINE.load(Ordering::Relaxed);
+        match has_input_line.then(|| platform::terminal_width(&stdout)).flatten() {
             Some(width) => {
                 for line in String::from_utf8_lossy(lines).lines() {
                     stdout.write_all(insert_above_cursor(line, width).as_bytes())?;

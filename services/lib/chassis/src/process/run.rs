@@ -25,14 +25,13 @@ use crate::server::clear_text::permitted_address;
 use crate::telemetry::log_stream::Logs;
 use crate::telemetry::{self, log_limit, log_output};
 
-/// The end of every role's `--help`.
-const OTEL_HELP: &str = "\
-OTEL_EXPORTER_OTLP_ENDPOINT, and the other standard OTEL_ variables
-    The collector that receives traces, metrics and logs, such as http://HOST:4317 or
-    https://HOST. Nothing is exported by default. The protocol is gRPC unless you set
-    OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf. Under load, only some requests are traced
-    unless you set OTEL_TRACES_SAMPLER=parentbased_always_on.
-";
+/// The width of `--help`, which is that of a default terminal.
+const HELP_COLUMNS: usize = 80;
+const OTEL_VARIABLES: &str = "OTEL_EXPORTER_OTLP_ENDPOINT, and the other standard OTEL_ variables";
+const OTEL_HELP: &str = "The collector that receives traces, metrics and logs, such as \
+    http://HOST:4317 or https://HOST. Nothing is exported by default. The protocol is gRPC unless \
+    you set OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf. Under load, only some requests are traced \
+    unless you set OTEL_TRACES_SAMPLER=parentbased_always_on.";
 
 /// The `main` of a role's binary.
 pub fn run(role: &'static Role) -> ExitCode {
@@ -170,11 +169,10 @@ async fn start_role(
 }
 
 fn help(role: &Role, program: &str) -> String {
-    let mut text = String::new();
+    let mut text = paragraph(role.about, "");
     let arguments: Vec<_> = role.arguments.iter().map(|name| format!(" [{name}]")).collect();
-    let _ = writeln!(text, "{}\n", role.about);
-    let _ = writeln!(text, "Usage: {program}{}", arguments.concat());
-    let _ = writeln!(text, "       {program} health [SERVICE]   checks the running process\n");
+    let _ = writeln!(text, "\nUsage: {program}{}", arguments.concat());
+    let _ = writeln!(text, "       {program} health [SERVICE]   checks the process\n");
     for (prefix, variables) in [role.variables, (CommonSettings::PREFIX, CommonSettings::VARIABLES)]
     {
         for variable in variables {
@@ -182,10 +180,20 @@ fn help(role: &Role, program: &str) -> String {
             if !variable.default.is_empty() {
                 let _ = write!(text, "={}", variable.default);
             }
-            let _ =
-                writeln!(text, "\n    {}", variable.description.trim().replace("\n ", "\n    "));
+            let _ = write!(text, "\n{}", paragraph(variable.description, "    "));
         }
     }
-    text.push_str(OTEL_HELP);
-    text
+    format!("{text}{OTEL_VARIABLES}\n{}", paragraph(OTEL_HELP, "    "))
+}
+
+/// Breaks a text between words, and indents each line.
+fn paragraph(text: &str, indent: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + word.len() < HELP_COLUMNS => line.extend([" ", word]),
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n") + "\n"
 }

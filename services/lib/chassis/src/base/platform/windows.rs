@@ -37,7 +37,7 @@ pub(crate) fn host_name(environment: &Environment) -> String {
 }
 
 /// Returns `None`, because a console window may not understand the codes that insert lines.
-pub fn terminal_width() -> Option<usize> {
+pub fn terminal_width(_: impl io::IsTerminal) -> Option<usize> {
     None
 }
 
