@@ -111,13 +111,26 @@ where
     let connections = count.div_ceil(CALLS_PER_CONNECTION * addresses.len()) * addresses.len();
     let mut channels = Vec::new();
     for address in addresses.iter().cycle().take(connections.min(count)) {
-        channels.push(connector.connect(address, BURST_TIMEOUT).await?);
+        let channel = connector.connect(address, BURST_TIMEOUT).await?;
+        keep_open(channel.clone()).await;
+        channels.push(channel);
     }
     let request = |number: usize| {
         let response = call(channels[number % channels.len()].clone(), number);
         async move { response.await.unwrap_or_else(Reply::from) }
     };
     Ok(at_once(count, request).await)
+}
+
+/// Sends a health check. A server closes a connection that has had no request for ten seconds, and
+/// on a busy machine, this process may need longer than that to encode a wave of large requests.
+async fn keep_open(channel: Channel) {
+    let mut server = Grpc::new(channel);
+    let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    let _ = server.ready().await;
+    let check = server.unary(Request::new(()), path, ProstCodec::<(), ()>::default());
+    // The wave itself reports a node that doesn't respond.
+    let _ = timeout(BURST_TIMEOUT, check).await;
 }
 
 /// Like [`call_at_once`], for a unary method with large responses. The client reads none of them

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use fault_test::{Burst, Client, Failure, Reply, Wave, at_once};
+use fault_test::{BURST_TIMEOUT, Burst, Client, Failure, Reply, Wave, at_once};
 use overlay::PAYLOAD_LIMIT;
 use overlay::client::{Error, Operation, Team};
 
@@ -32,7 +32,10 @@ pub(super) static BURST: Burst = Burst {
 async fn send(client: Client, count: usize, bytes: usize) -> Result<Vec<Reply>, Failure> {
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS.min(count) {
-        connections.push(connect(&client).await?);
+        let leader = connect(&client).await?;
+        // The leader would close a connection that is still unused while the wave is being encoded.
+        leader.load(BURST_TIMEOUT).await?;
+        connections.push(leader);
     }
     let request = |number: usize| {
         let leader = connections[number % CONNECTIONS].clone();
