@@ -14,7 +14,7 @@ COMMANDS = [
     "list",
     "role",
     "role raft-node --help",
-    "certs raft",
+    "certs",
     "simulate raft --lessons",
     "simulate raft --lesson handover --print",
     "test raft --bug forget-vote",
@@ -31,6 +31,7 @@ def test_output_fits_80_columns(command, tmp_path):
     options = {"cwd": tmp_path, "timeout": TIMEOUT, "dimensions": (ROWS, COLUMNS)}
     with pexpect.spawn(str(cli.build()), command.split(), encoding="utf-8", **options) as child:
         output = re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "", child.read())
-    assert "--help" in command or "Usage:" not in output, output
+    # A bug is found with 3, and a short fault test may be inconclusive, which is 4.
+    assert child.exitstatus in (0, 3, 4), output
     wide = [line for line in output.splitlines() if len(line) > COLUMNS]
     assert [line for line in wide if not UNBROKEN.search(line)] == []

@@ -4,6 +4,7 @@ use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::windows::io::AsHandle;
 use std::os::windows::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -37,7 +38,7 @@ pub(crate) fn host_name(environment: &Environment) -> String {
 }
 
 /// Returns `None`, because a console window may not understand the codes that insert lines.
-pub fn terminal_width(_: impl io::IsTerminal) -> Option<usize> {
+pub fn terminal_width(_: impl AsHandle) -> Option<usize> {
     None
 }
 
