@@ -5,7 +5,7 @@
 //! files, because the protocol writes its checkpoints into the log.
 
 use std::fs;
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,12 +2,14 @@
 
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use chassis::disk;
 use chassis::platform::OpenOptionsExt as _;
+
+use crate::incremental::IncrementalWriter;
 
 const UNFINISHED_SUFFIX: &str = ".new";
 const LOCK_FILE: &str = "LOCK";
@@ -79,7 +81,7 @@ impl Directory {
     pub fn create(
         &self,
         name: &str,
-        fill: impl FnOnce(&mut disk::File) -> io::Result<()>,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<disk::File> {
         let unfinished = format!("{name}{UNFINISHED_SUFFIX}");
         let file = OpenOptions::new()
@@ -90,7 +92,7 @@ impl Directory {
             .mode(0o600)
             .open(self.path.join(&unfinished))?;
         let mut file = disk::File::new(file);
-        let filled = fill(&mut file).and_then(|()| file.sync_all());
+        let filled = fill(&mut IncrementalWriter::new(&mut file)).and_then(|()| file.sync_all());
         let renamed = filled.and_then(|()| self.entries.rename(&unfinished, name));
         if let Err(error) = renamed {
             // The disk may be full, so the unfinished file should not take up space.

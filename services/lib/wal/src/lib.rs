@@ -12,11 +12,13 @@
 //! | `watermark.rs` | reveals that the log has lost its end |
 //! | `segment.rs`, `frame.rs` | the log's files, and the checksummed frames inside them |
 //! | `directory.rs` | the locked data directory, and the errors that involve it |
+//! | `incremental.rs` | syncs a large new file in pieces, so that it doesn't stall the log |
 //! | `background.rs` | waits for the log's threads when it closes |
 
 mod background;
 mod directory;
 pub mod frame;
+mod incremental;
 mod log;
 mod replay;
 pub mod segment;

@@ -118,7 +118,7 @@ pub(crate) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Head
     Ok((header, bytes.into()))
 }
 
-fn write_zeros(file: &mut impl Write, mut count: u64) -> io::Result<()> {
+fn write_zeros(file: &mut dyn Write, mut count: u64) -> io::Result<()> {
     while 0 < count {
         let length = count.min(ZEROS.len() as u64);
         file.write_all(&ZEROS[..length as usize])?;

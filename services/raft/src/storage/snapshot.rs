@@ -1,7 +1,7 @@
 //! A snapshot file has one frame for each chunk, followed by a frame with the number of chunks.
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
@@ -15,9 +15,6 @@ use crate::wire::snapshot::{SnapshotDecoder, encode_chunks};
 const KIND: [u8; 8] = *b"ENSRSNAP";
 /// The number of the last frame, which contains the count of the others.
 pub(super) const END: u64 = u64::MAX;
-/// The file is synced after this many bytes, so that a sync of the log never waits for a whole
-/// snapshot.
-const SYNC_BYTES: usize = 4 << 20;
 
 pub(super) fn name(EntryId { index, term }: EntryId) -> String {
     format!("snapshot-{:020}-{:020}", index.0, term.0)
@@ -39,7 +36,6 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
         file.write_all(&header.encode())?;
         let mut offset = Header::LENGTH as u64;
         let mut count = 0_u64;
-        let mut unsynced = 0;
         let mut frame = vec![0; FRAME_HEADER];
         for chunk in encode_chunks(snapshot) {
             count += 1;
@@ -47,11 +43,6 @@ pub(super) fn write(directory: &Directory, origin: Origin, snapshot: &Snapshot) 
             header.seal(offset, count, &mut frame);
             file.write_all(&frame)?;
             offset += frame.len() as u64;
-            unsynced += frame.len();
-            if unsynced >= SYNC_BYTES {
-                file.sync_data()?;
-                unsynced = 0;
-            }
             frame.truncate(FRAME_HEADER);
         }
         frame.extend_from_slice(&count.to_le_bytes());
