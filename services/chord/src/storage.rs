@@ -102,10 +102,7 @@ impl Storage {
             }
             self.log.append(frame)?;
         }
-        for sequence in self.first_segment..needed_segment {
-            let removed = self.directory.remove(&segment::name(sequence));
-            removed.map_err(|error| self.directory.io_error("remove an old file", &error))?;
-        }
+        self.log.remove_files((self.first_segment..needed_segment).map(segment::name).collect())?;
         self.first_segment = needed_segment;
         Ok(())
     }
@@ -219,8 +216,8 @@ mod tests {
         (6..=12).for_each(|identity| storage.write(&[state(identity)]).unwrap());
         assert!(segment(1).exists());
         storage.write(&[state(13), vec![Change::EndCheckpoint]]).unwrap();
-        assert!(!segment(1).exists());
         drop(storage);
+        assert!(!segment(1).exists());
         assert_eq!(identity_in(path, "lab").unwrap(), 13);
         assert!(
             identity_in(path, "other").unwrap_err().to_string().contains("belongs to ring lab")

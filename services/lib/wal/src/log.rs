@@ -19,8 +19,9 @@ pub struct Log {
     watermark: Watermark,
     current: Segment,
     max_segment_bytes: u64,
-    /// This thread keeps the directory locked while it runs.
+    /// These threads keep the directory locked while they run.
     next_segment: JoinOnDrop<io::Result<Segment>>,
+    removal: JoinOnDrop<io::Result<()>>,
 }
 
 impl Log {
@@ -52,9 +53,15 @@ impl Log {
         watermark: Watermark,
         max_segment_bytes: u64,
     ) -> Self {
-        let next_segment = JoinOnDrop(None);
-        let mut log =
-            Self { directory, frame_number, watermark, current, max_segment_bytes, next_segment };
+        let mut log = Self {
+            directory,
+            frame_number,
+            watermark,
+            current,
+            max_segment_bytes,
+            next_segment: JoinOnDrop(None),
+            removal: JoinOnDrop(None),
+        };
         log.prepare_next_segment();
         log
     }
@@ -93,6 +100,25 @@ impl Log {
                 .map_err(|error| self.directory.io_error(&format!("create {name}"), &error))?,
         };
         self.prepare_next_segment();
+        Ok(())
+    }
+
+    /// Removes obsolete files in the given order. This happens in the background, because each
+    /// file can take milliseconds, and a snapshot makes many segments obsolete at once.
+    ///
+    /// # Errors
+    ///
+    /// The previous removal has failed. Removing later segments would leave a gap in the log.
+    pub fn remove_files(&mut self, names: Vec<String>) -> anyhow::Result<()> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let failed = |error| self.directory.io_error("remove an old file", &error);
+        self.removal.join().transpose().map_err(failed)?;
+        let directory = self.directory.clone();
+        let remove = move || names.iter().try_for_each(|name| directory.remove(name));
+        let thread = thread::Builder::new().name("wal-removal".into()).spawn(remove);
+        self.removal = JoinOnDrop(Some(thread.map_err(failed)?));
         Ok(())
     }
 

@@ -1,8 +1,8 @@
 //! The writer owns the files and makes records durable in order. It runs on its own thread, so that
 //! a slow sync doesn't block any task.
 //!
-//! Other threads create the next segment and write the node's own snapshots. Nothing is written
-//! after the first failure, because a failed disk's state is unknown.
+//! Other threads create the next segment, write the node's own snapshots and remove old files.
+//! Nothing is written after the first failure, because a failed disk's state is unknown.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -291,16 +291,16 @@ impl Writer {
     }
 
     fn remove_obsolete_files(&mut self, before: EntryId) -> anyhow::Result<()> {
-        let failed = |error| self.directory.io_error("remove an old file", &error);
         let through = self.snapshot.index;
         self.progress.send_modify(|progress| progress.snapshot = through);
+        let mut names = Vec::new();
         if before.index > Index(0) {
-            self.directory.remove(&snapshot::name(before)).map_err(failed)?;
+            names.push(snapshot::name(before));
         }
         while let Some(old) = self.closed_segments.pop_front_if(|old| old.last_index <= through) {
-            self.directory.remove(&segment::name(old.sequence)).map_err(failed)?;
+            names.push(segment::name(old.sequence));
         }
-        Ok(())
+        self.wal.remove_files(names)
     }
 }
 
