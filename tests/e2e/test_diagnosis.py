@@ -25,6 +25,9 @@ VICTIMS = {"broker": "broker", "overlay": "overlay-e"}
 # These are broken too. Requests avoid a missing worker, so only the alerts have to find it.
 WORKERS = {"broker": "broker-gcd", "pipeline": "pipeline-worker-2", "tasks": "tasks-worker-2"}
 SLOW_SECONDS = 0.25
+# A healthy Chord node may fail this many requests before the ring has closed. Few hops are lost in
+# that time and none afterwards, so these requests could outweigh them for good.
+EXCUSED_REJECTIONS = 2
 
 
 def processes() -> set[str]:
@@ -61,9 +64,12 @@ def blamed_by_traces(url: str, spans: list[rotel.Span], since: float, is_slow: b
     scores = collections.Counter()
     for (sender, receiver), hops in hops_by_link(url, spans, since).items():
         delay = statistics.median(hop.duration - fastest.get(hop.name, 0) for hop in hops)
+        failed = {hop.id for hop in hops if hop.error}
         # A peer that rejects a hop may only be suffering from the fault, as when it lacks a quorum.
-        lost = [hop for hop in hops if hop.error and (sender == "console" or hop.id not in arrived)]
-        weight = delay > SLOW_SECONDS if is_slow else len(lost)
+        # It gets the blame only if it keeps failing the console's requests.
+        rejected = len(failed & arrived) if sender == "console" else 0
+        failures = len(failed - arrived) + max(0, rejected - EXCUSED_REJECTIONS)
+        weight = delay > SLOW_SECONDS if is_slow else failures
         scores += {sender: 0 if sender == "console" else 2 * weight, receiver: 3 * weight}
     return {name for name, score in scores.items() if score == max(scores.values())}
 
