@@ -16,6 +16,8 @@ pub(crate) type EventKey = (Revision, u32);
 pub(crate) struct History {
     pub(crate) events: Pages<EventKey, Arc<Event>>,
     bytes: u64,
+    /// The part of `bytes` that belongs to the oldest revision.
+    oldest_bytes: u64,
 }
 
 /// The new value is not counted: it is in the store, or it is the previous value of a later event.
@@ -29,12 +31,21 @@ impl History {
         self.bytes
     }
 
+    /// The size without the oldest revision. A compaction keeps the events of its own revision, so
+    /// this is zero after a compaction at the latest one.
+    pub(crate) fn bytes_after_oldest(&self) -> u64 {
+        self.bytes - self.oldest_bytes
+    }
+
     pub(crate) fn push(&mut self, event: Arc<Event>) {
         let number = match self.events.last() {
             Some(((revision, number), _)) if *revision == event.revision => number + 1,
             Some(_) | None => 0,
         };
         self.bytes += event_bytes(&event);
+        if self.from(0).next().is_none_or(|oldest| oldest.revision == event.revision) {
+            self.oldest_bytes = self.bytes;
+        }
         self.events.insert((event.revision, number), event);
     }
 
@@ -48,9 +59,15 @@ impl History {
     }
 
     pub(crate) fn remove_before(&mut self, revision: Revision) {
-        let removed = self.from(0).take_while(|event| event.revision < revision);
-        self.bytes -= removed.map(|event| event_bytes(event)).sum::<u64>();
+        self.bytes -= self.bytes_before(revision);
         self.events.remove_before(&(revision, 0));
+        let oldest = self.from(0).next().map_or(0, |event| event.revision);
+        self.oldest_bytes = self.bytes_before(oldest + 1);
+    }
+
+    fn bytes_before(&self, revision: Revision) -> u64 {
+        let earlier = self.from(0).take_while(|event| event.revision < revision);
+        earlier.map(|event| event_bytes(event)).sum()
     }
 
     /// The earliest revision from which the events fit in `limit` bytes, or else the last revision.

@@ -287,8 +287,9 @@ impl Store {
 
     /// Raises the alarm if this many more bytes would exceed the quota. A quota of 0 is none.
     fn reserve(&mut self, bytes: u64, quota: u64) -> Result<(), StoreError> {
-        // A longer history is compacted by the next write.
-        let used = self.item_bytes + self.history.bytes().min(quota / HISTORY_DIVISOR);
+        // A client must be able to make room by deleting keys and compacting, so the revision that
+        // this leaves in the history is free. The next write compacts a history beyond its share.
+        let used = self.item_bytes + self.history.bytes_after_oldest().min(quota / HISTORY_DIVISOR);
         self.head.is_full |= quota != 0 && quota < used + bytes;
         if self.head.is_full { Err(StoreError::Full) } else { Ok(()) }
     }

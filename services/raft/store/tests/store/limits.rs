@@ -70,6 +70,23 @@ fn full_store_only_shrinks_until_the_alarm_is_cleared() {
 }
 
 #[test]
+fn deleting_and_compacting_makes_as_much_room_as_was_deleted() {
+    let share = (QUOTA_BYTES / HISTORY_DIVISOR) as usize;
+    for size in [share / 2, share + 1_000] {
+        let mut fixture = Fixture { quota_bytes: QUOTA_BYTES, ..Fixture::default() };
+        fixture.run(put_bytes("a", QUOTA_BYTES as usize - size - 1_000));
+        fixture.run(put_bytes("b", size));
+        assert_eq!(fixture.apply(put_bytes("c", size)).outcome, Err(StoreError::Full));
+        let revision = fixture.run(Operation::delete("b"));
+        // This fails for the larger value, whose deletion has already caused a compaction.
+        fixture.apply(Action::Compact(revision));
+        fixture.run(Action::SetAlarm(false));
+        fixture.run(put_bytes("c", size));
+        assert_eq!(fixture.apply(put_bytes("d", 1_000)).outcome, Err(StoreError::Full));
+    }
+}
+
+#[test]
 fn history_is_compacted_by_whole_revisions_beyond_its_share_of_the_quota() {
     let mut fixture = Fixture { quota_bytes: QUOTA_BYTES, ..Fixture::default() };
     let share = QUOTA_BYTES / HISTORY_DIVISOR;
