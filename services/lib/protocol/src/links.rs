@@ -301,7 +301,7 @@ impl LinkMonitor {
     fn majority(&self) -> impl Iterator<Item = &Estimator> {
         let measured = self.member_links().filter(|(_, link)| link.round_trip().is_some());
         let mut links: Vec<_> = measured.map(|(_, link)| link).collect();
-        links.sort_by_key(|link| (!link.responds(), self.length(link)));
+        links.sort_by_cached_key(|link| (!link.responds(), self.length(link)));
         links.into_iter().take(self.peers_needed())
     }
 

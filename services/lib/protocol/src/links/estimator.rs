@@ -56,6 +56,8 @@ impl Lapses {
 pub(super) struct Estimator {
     /// The latest round trips, each with the time at which it was measured.
     samples: VecDeque<(Duration, Duration)>,
+    /// Their median. It is stored because every report reads it many times for each link.
+    round_trip: Option<Duration>,
     /// The gaps between those samples.
     pub(super) lapses: Lapses,
     missed_pings: u32,
@@ -78,9 +80,7 @@ pub(super) struct Estimator {
 impl Estimator {
     /// Returns `None` until the first pong.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        let mut sorted: Vec<_> = self.samples.iter().map(|(_, round_trip)| *round_trip).collect();
-        sorted.sort_unstable();
-        sorted.get(sorted.len().saturating_sub(1) / 2).copied()
+        self.round_trip
     }
 
     /// Returns `None` if the peer has no majority, or its pings have stopped.
@@ -138,13 +138,16 @@ impl Estimator {
         if let Some((_, last)) = self.samples.back_mut().filter(|(at, _)| now < *at + interval / 2)
         {
             *last = round_trip.min(*last);
-            return;
+        } else {
+            self.lapses.on_event(now, interval);
+            if self.samples.len() == SAMPLES {
+                self.samples.pop_front();
+            }
+            self.samples.push_back((now, round_trip));
         }
-        self.lapses.on_event(now, interval);
-        if self.samples.len() == SAMPLES {
-            self.samples.pop_front();
-        }
-        self.samples.push_back((now, round_trip));
+        let mut sorted: Vec<_> = self.samples.iter().map(|(_, round_trip)| *round_trip).collect();
+        sorted.sort_unstable();
+        self.round_trip = Some(sorted[(sorted.len() - 1) / 2]);
     }
 
     /// Returns how long the piece has waited in a queue, if the peer should be told.
