@@ -64,7 +64,7 @@ const LOSS: Rule = rule!(
 );
 
 const TIMEOUT: Rule = rule!(
-    "A timer detects losses that no acknowledgment reveals; the bytes get a new packet \
+    "A timer declares overdue packets lost, or else sends a probe; the bytes get a new packet \
      number (RFC 9002, 6.1.2 and 6.2)",
     "protocol/src/sender.rs",
     on_loss_detection_timeout,
@@ -232,6 +232,9 @@ fn on_timeout(
             cause(format!("declares {} lost after a timeout", packets(lost)), TIMEOUT)
         }
         Timer::Retransmit if sends_hello => cause("times out without a response", HELLO),
+        Timer::Retransmit if 0 < before.in_flight => {
+            cause("times out without an acknowledgment", TIMEOUT)
+        }
         Timer::Retransmit if 0 < step.sent().count() => {
             cause("times out without a response", Rule::NONE)
         }

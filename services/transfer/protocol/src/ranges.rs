@@ -15,11 +15,16 @@ impl RangeSet {
 
     /// Adds the numbers from `start` to `end` (exclusive). Returns false if none of them is new.
     pub(crate) fn insert(&mut self, start: u64, end: u64) -> bool {
-        let is_new = self.0.get(&start).map_or(start, |known| known.end) < end;
+        let is_new = !self.contains(start, end);
         if is_new {
             self.0.insert(start..end);
         }
         is_new
+    }
+
+    /// Returns whether the set has all numbers from `start` to `end` (exclusive).
+    pub(crate) fn contains(&self, start: u64, end: u64) -> bool {
+        end <= self.0.get(&start).map_or(start, |known| known.end)
     }
 
     /// Removes and returns the first contiguous numbers, at most `length` of them.

@@ -39,6 +39,8 @@ struct SentPacket {
     chunk: Chunk,
     time_sent: Duration,
     delivery_state: DeliveryState,
+    /// A probe is a copy of a packet in flight, so its bytes neither count again nor are resent.
+    is_probe: bool,
 }
 
 #[derive(Debug)]
@@ -47,10 +49,12 @@ pub(crate) struct Sender {
     mtu: MtuDiscovery,
     /// Bytes to send, lost ones included.
     pending: RangeSet,
+    /// Bytes that the receiver has, from whichever packet.
+    acked: RangeSet,
     /// Packets by number, from `least_unacked` on; `None` for acknowledged and lost ones.
     sent: VecDeque<Option<SentPacket>>,
     least_unacked: u64,
-    /// Bytes in the packets of `sent`.
+    /// Bytes in the packets of `sent`, without the probes.
     in_flight: u64,
     /// The largest acknowledged packet number.
     largest_acked: u64,
@@ -83,6 +87,7 @@ impl Sender {
     ) -> Self {
         Self {
             pending: RangeSet::of(bytes.start, bytes.end),
+            acked: RangeSet::of(0, bytes.start),
             sent: VecDeque::new(),
             least_unacked: 0,
             in_flight: 0,
@@ -112,7 +117,9 @@ impl Sender {
         let has_room = |sender: &Self| (sender.in_flight as f64) < cwnd;
         while self.next_send_at <= now && has_room(self) && self.pending.count() > 0 {
             let length = self.mtu.next_length(now, self.next_packet_number(), &self.pending);
-            self.send(now, length, output);
+            let Some(chunk) = self.pending.take_first(length) else { break };
+            self.send(now, chunk, false, output);
+            self.in_flight += chunk.length;
         }
         if self.pending.count() > 0 && has_room(self) {
             output.out.arm(Timer::Pacing, (self.next_send_at + send_quantum).saturating_sub(now));
@@ -131,14 +138,11 @@ impl Sender {
         self.least_unacked + self.sent.len() as u64
     }
 
-    /// Sends the first pending bytes, at most `length` of them.
-    fn send(&mut self, now: Duration, length: u64, output: &mut Output<'_>) {
-        let Some(chunk) = self.pending.take_first(length) else { return };
+    fn send(&mut self, now: Duration, chunk: Chunk, is_probe: bool, output: &mut Output<'_>) {
         let packet_number = self.next_packet_number();
         let delivery_state = self.bbr.on_packet_sent(now, self.in_flight);
         self.active_at = now;
-        self.sent.push_back(Some(SentPacket { chunk, time_sent: now, delivery_state }));
-        self.in_flight += chunk.length;
+        self.sent.push_back(Some(SentPacket { chunk, time_sent: now, delivery_state, is_probe }));
         self.sent_end = self.sent_end.max(chunk.start + chunk.length);
         self.next_send_at += Duration::from_secs_f64(chunk.length as f64 / self.rate());
         output.send(Message::Data {
@@ -163,7 +167,12 @@ impl Sender {
             for packet_number in (*start).max(self.least_unacked)..end {
                 let slot = &mut self.sent[(packet_number - self.least_unacked) as usize];
                 let Some(sent) = slot.take() else { continue };
-                bytes += sent.chunk.length;
+                let Chunk { start, length } = sent.chunk;
+                bytes += length;
+                self.acked.insert(start, start + length);
+                if !sent.is_probe {
+                    self.in_flight -= length;
+                }
                 self.mtu.on_ack(now, packet_number);
                 if newest.as_ref().is_none_or(|(other, _)| *other < packet_number) {
                     newest = Some((packet_number, sent));
@@ -174,7 +183,6 @@ impl Sender {
         self.pto_count = 0;
         if let Some((packet_number, newest)) = newest {
             self.largest_acked = self.largest_acked.max(packet_number);
-            self.in_flight -= bytes;
             self.update_rtt(now - newest.time_sent);
             self.detect_lost_packets(now);
             let is_app_limited = self.pending.count() == 0;
@@ -207,8 +215,13 @@ impl Sender {
                     || sent.time_sent + loss_delay <= now
             };
             if let Some(sent) = slot.take_if(is_lost) {
-                self.pending.insert(sent.chunk.start, sent.chunk.start + sent.chunk.length);
-                self.in_flight -= sent.chunk.length;
+                let Chunk { start, length } = sent.chunk;
+                if !sent.is_probe {
+                    self.in_flight -= length;
+                    if !self.acked.contains(start, start + length) {
+                        self.pending.insert(start, start + length);
+                    }
+                }
                 self.mtu.on_loss(now, packet_number);
                 self.lost += 1;
             }
@@ -255,14 +268,12 @@ impl Sender {
             self.pto_count += 1;
             self.active_at = now;
             // The probe may exceed the window. Its acknowledgment shows which packets are lost.
-            if let Some(SentPacket { chunk, .. }) = self.sent.front_mut().and_then(Option::take) {
-                self.pending.insert(chunk.start, chunk.start + chunk.length);
-                self.in_flight -= chunk.length;
-                self.mtu.on_loss(now, self.least_unacked);
+            // The original stays in flight (RFC 9002, 6.2), because it may only be late. Otherwise,
+            // no acknowledgment would count once the round trip has outgrown the timeout.
+            if let Some(oldest) = self.sent.iter().flatten().find(|sent| !sent.is_probe) {
                 self.mtu.on_timeout(now);
-                self.lost += 1;
-                self.advance_least_unacked();
-                self.send(now, self.mtu.length(), output);
+                let length = oldest.chunk.length.min(self.mtu.length());
+                self.send(now, Chunk { length, ..oldest.chunk }, true, output);
             }
             self.send_fin(output);
         }
@@ -276,7 +287,7 @@ impl Sender {
 
     /// Whether every byte is acknowledged.
     pub(crate) fn is_fully_acked(&self) -> bool {
-        self.pending.count() == 0 && self.in_flight == 0
+        self.acked.contains(0, self.size)
     }
 
     /// Returns the offset up to which the driver may hash the file.

@@ -1,4 +1,5 @@
-//! Tests how transfers adapt to their path: its MTU, a rate limit and a bottleneck.
+//! Tests how transfers adapt to their path: its MTU, its round trip, a rate limit and a
+//! bottleneck.
 
 use std::time::Duration;
 
@@ -61,6 +62,30 @@ fn datagrams_follow_the_mtu_of_the_path_in_both_directions() {
             assert_eq!(views(&run, sender)[0].max_datagram_size, size, "{sender} at {at:?}");
         }
         assert!(finish(&mut run) < 50.0, "{sender} was slowed or began again");
+    }
+}
+
+/// Runs a transfer that needs 5 s, with these commands after its first second.
+fn finish_after(request: &str, commands: &str) -> f64 {
+    let commands = format!("request n2 {request}; run 1s; {commands}");
+    finish(&mut start("file=500 rate_limit=100", &commands))
+}
+
+#[test]
+fn transfer_finishes_although_its_round_trip_outgrows_the_probe_timeout() {
+    for request in ["put 500", "get"] {
+        for (latency, limit) in [("150ms", 15.0), ("400ms", 25.0), ("2s", 100.0)] {
+            let seconds = finish_after(request, &format!("latency n1 n2 {latency}"));
+            assert!(seconds < limit, "{request} took {seconds} s at {latency}");
+        }
+    }
+}
+
+#[test]
+fn transfer_continues_soon_after_a_partition_heals() {
+    for request in ["put 500", "get"] {
+        let seconds = finish_after(request, "partition n2; run 5s; heal");
+        assert!(seconds < 11.0, "{request} took {seconds} s");
     }
 }
 
