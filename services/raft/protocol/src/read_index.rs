@@ -1,7 +1,8 @@
 //! Linearizable reads without log entries (6.4). The leader confirms its leadership with a round of
 //! heartbeats, then reads the state that was committed before the round. A follower requests that
 //! commit index (the read index) from the leader, applies the entries up to that index, and then
-//! reads its own store. Reads that arrive during a round share the next round.
+//! reads its own store. Reads that arrive during a round share the next round, which on long links
+//! starts without waiting for the earlier one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use crate::{Error, Index, Message, Notification, Raft, Role, Route, StateMachine
 const LEASE_TENTHS: u32 = 8;
 /// The number of unconfirmed rounds that a leader remembers. A later round confirms the others.
 const ROUNDS_LIMIT: usize = 4096;
+/// With this many unconfirmed rounds, new reads wait for a confirmation even on long links.
+const OVERLAP_LIMIT: usize = 256;
 
 type Reads<S> = Vec<(RequestId, <S as StateMachine>::Query)>;
 
@@ -118,12 +121,17 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether reads are waiting and their round can start. Reads that arrive during a round wait
-    /// for the next one.
+    /// Whether reads are waiting and their round can start.
+    ///
+    /// On a local network, one round runs at a time, so that many reads share its heartbeats. On
+    /// long links, rounds overlap. Otherwise a follower's read would take up to three round trips,
+    /// and the [link monitor](protocol::links) allows for only two when it tolerates a slow leader.
     pub(crate) fn needs_read_round(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let is_new = |read: &PendingRead<S>| read.round.is_none();
-        self.knows_commit_index() && leader.reads.pending.front().is_some_and(is_new)
+        let LeaderReads { pending, rounds, .. } = &leader.reads;
+        let may_overlap = !self.links.margin.is_zero() && rounds.len() < OVERLAP_LIMIT;
+        let read = if may_overlap { pending.back() } else { pending.front() };
+        self.knows_commit_index() && read.is_some_and(|read| read.round.is_none())
     }
 
     fn schedule_round(&mut self, out: &mut Outbox<Self>) {
@@ -149,7 +157,7 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn start_read_round(&mut self, out: &mut Outbox<Self>) {
         self.start_round();
         let Role::Leader(leader) = &mut self.role else { return };
-        for read in &mut leader.reads.pending {
+        for read in leader.reads.pending.iter_mut().rev().take_while(|read| read.round.is_none()) {
             read.round = Some((leader.reads.round, self.commit_index));
         }
         let last = self.log.last().index;

@@ -1,10 +1,12 @@
 //! Bulk transfers over slow links send their data once. Neither they nor long links make a server
 //! suspect another, and they don't delay a failover elsewhere.
 
+use std::time::Duration;
+
 use protocol::NodeId;
 use raft_protocol::{ConfChange, Config, Route};
-use raft_store::Operation;
 use raft_store::replicated::{Message, Request};
+use raft_store::{Operation, Query};
 use simulator::FaultProfile;
 
 use super::Cluster;
@@ -132,4 +134,23 @@ fn slow_follower_is_waited_for_once_the_majority_needs_it() {
     cluster.simulator.pause(leader);
     cluster.run(ms(15_000));
     cluster.put_bytes(fast, "key", 10);
+}
+
+/// A round for each read would put 160 messages on the short links, and 8,000 on the long ones.
+#[test]
+fn stream_of_reads_does_not_flood_the_links_with_heartbeats() {
+    for (delay, most_messages) in [(ms(1), 20), (ms(110), 1_100)] {
+        let mut cluster = Cluster::new(0, 5, true);
+        let (leader, _) = cluster.elect();
+        cluster.simulator.slow_down(leader, delay, ms(5_000));
+        cluster.run(ms(10_000));
+        for _ in 0..2_000 {
+            cluster.send(leader, |id| Request::Read(id, Query::Revision, Route::Forward));
+            cluster.run(Duration::from_micros(100));
+            let in_flight = cluster.simulator.messages().count();
+            assert!(in_flight <= most_messages, "{in_flight} messages at a delay of {delay:?}");
+        }
+        cluster.run(5 * delay + ms(10));
+        assert_eq!(cluster.outcomes.values().flatten().count(), 2_000);
+    }
 }
