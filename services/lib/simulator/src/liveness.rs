@@ -27,6 +27,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A client gives up after this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const TIME_BETWEEN_ATTEMPTS: Duration = Duration::from_millis(200);
+/// How long another client's request has been under way when a timed request is sent.
+const HEAD_START: Duration = Duration::from_millis(10);
 /// How much more one slow node may cost a request than a dead one.
 const SLOW_NODE_ALLOWANCE: Duration = Duration::from_millis(500);
 /// The random faults of the whole network, which would also hit the healthy nodes.
@@ -64,6 +66,9 @@ pub(crate) fn check<M: Model>(run: &mut Run<M>, healthy: &BTreeSet<NodeId>) -> R
 
 /// Sends requests to the healthy nodes in turn. Returns the longest time that one has taken after
 /// the settling time, and its node.
+///
+/// Each timed request closely follows one to another node. A lone client would never notice that a
+/// system makes a request wait for the round trips of the one before it.
 fn slowest_request<M: Model>(
     run: &mut Run<M>,
     healthy: &BTreeSet<NodeId>,
@@ -74,10 +79,11 @@ fn slowest_request<M: Model>(
         if settled + MEASURING_TIME <= run.now() {
             break;
         }
-        let sent = run.now();
-        if sent < settled {
-            M::serve(run, node, settled.min(sent + ATTEMPT_TIMEOUT))?;
+        if run.now() < settled {
+            M::serve(run, node, settled.min(run.now() + ATTEMPT_TIMEOUT))?;
         } else {
+            M::serve(run, next_node(healthy, node), run.now() + HEAD_START)?;
+            let sent = run.now();
             retry_until_served(run, node, healthy)?;
             slowest = slowest.max(Some((run.now() - sent, node)));
         }
@@ -106,15 +112,14 @@ fn retry_until_served<M: Model>(
             REQUEST_TIMEOUT.as_secs()
         );
         if run.cluster().loses_messages() {
-            node = *healthy
-                .iter()
-                .cycle()
-                .skip_while(|other| **other != node)
-                .nth(1)
-                .expect("it cycles");
+            node = next_node(healthy, node);
         }
     }
     Ok(())
+}
+
+fn next_node(healthy: &BTreeSet<NodeId>, node: NodeId) -> NodeId {
+    *healthy.iter().cycle().skip_while(|other| **other != node).nth(1).expect("it cycles")
 }
 
 /// Draws the commands that end a random test: lasting faults for a minority, and `progress`.

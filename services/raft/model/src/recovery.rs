@@ -54,14 +54,16 @@ pub(crate) fn recover(run: &mut Run<RaftModel>) -> Result<(), Stop> {
     Ok(history.check(counts)?)
 }
 
-/// Sends a put or a get, and returns whether it has succeeded by the deadline.
+/// Sends a put or a get, and returns whether it has succeeded by the deadline. Every third second
+/// has only gets, so that one get can be held up by another.
 pub(crate) fn serve(
     run: &mut Run<RaftModel>,
     node: NodeId,
     deadline: Duration,
 ) -> Result<bool, Stop> {
     let time = run.now().as_millis();
-    let words = if time.is_multiple_of(3) { "get k0" } else { &format!("put k0 probe-{time}") };
+    let is_read = run.now().as_secs().is_multiple_of(3);
+    let words = if is_read { "get k0" } else { &format!("put k0 probe-{time}") };
     let sent = run.request(node, words)?;
     let outcome = run.wait_for(deadline, |_, notification| {
         if matches!(notification, Notification::Failed(id, _) if *id == sent) {
