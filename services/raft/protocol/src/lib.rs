@@ -247,8 +247,6 @@ struct Progress<S: StateMachine> {
     /// The round during which `match_index` last grew.
     match_round: u64,
     sent_commit: Index,
-    /// Whether it has needed a snapshot, and still lacks committed entries.
-    is_catching_up: bool,
     /// Whether it was removed, and only stays here until it learns of its removal.
     removed: bool,
 }
@@ -292,7 +290,6 @@ impl<S: StateMachine> Progress<S> {
             round: 0,
             match_round: 0,
             sent_commit: Index(0),
-            is_catching_up: false,
             removed: false,
         }
     }

@@ -17,8 +17,8 @@ use crate::{
 const MIN_LOG_BYTES: usize = 4 << 20;
 /// A snapshot keeps this fraction of the log, so that lagging members can catch up from it.
 const RETAINED_DIVISOR: usize = 4;
-/// How long a member may be silent while it writes a snapshot to its disk.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the leader keeps entries for a silent member, which may be waiting for its disk.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<S: StateMachine> Progress<S> {
     /// Whether the member is receiving a snapshot, or needs entries from before the log's `first`.
@@ -62,17 +62,17 @@ impl<S: StateMachine> Raft<S> {
     /// leader dropped those entries, the member would get one snapshot after another. A link that
     /// can keep up at all carries the state faster than clients write the same amount, so the log
     /// needs to grow by only about that much.
+    ///
+    /// A member that stalls during a burst of writes should not get a snapshot either. The snapshot
+    /// would hide the outcomes of the commands that the member has forwarded for its clients.
     fn last_unneeded_entry(&self, limit: usize) -> Index {
         let Role::Leader(leader) = &self.role else { return self.last_applied };
         let excess = self.log.bytes().saturating_sub(limit + self.config.catch_up_bytes);
         if self.state.bytes() < excess as u64 {
             return self.last_applied;
         }
-        let timeout = self.response_timeout();
-        let is_responsive = |peer: &&Progress<S>| {
-            let silence_timeout = if peer.is_catching_up { INSTALL_TIMEOUT } else { timeout };
-            peer.is_connected && self.now < peer.last_heard + silence_timeout
-        };
+        let is_responsive =
+            |peer: &&Progress<S>| peer.is_connected && self.now < peer.last_heard + SILENCE_TIMEOUT;
         let position = |peer: &Progress<S>| {
             if let SendMode::Snapshot(outgoing) = &peer.mode {
                 outgoing.last.index
@@ -134,7 +134,6 @@ impl<S: StateMachine> Raft<S> {
         let outgoing = OutgoingSnapshot::new(&self.current_snapshot());
         if let Some(progress) = self.progress(peer) {
             progress.mode = SendMode::Snapshot(Box::new(outgoing));
-            progress.is_catching_up = true;
         }
         self.send_chunks(peer, out);
     }
@@ -153,9 +152,7 @@ impl<S: StateMachine> Raft<S> {
 
     /// Called when a member has responded to the heartbeat of this round.
     pub(crate) fn continue_snapshot(&mut self, peer: NodeId, round: u64, out: &mut Outbox<Self>) {
-        let commit_index = self.commit_index;
         let Some(progress) = self.progress(peer) else { return };
-        progress.is_catching_up &= progress.match_index < commit_index;
         if let SendMode::Snapshot(outgoing) = &mut progress.mode
             && outgoing.has_lost_chunk(round)
         {

@@ -152,6 +152,10 @@ impl Cluster {
     }
 }
 
+fn small_log(me: NodeId) -> Config {
+    Config { log_bytes: 16 << 10, ..Config::new(me) }
+}
+
 #[test]
 fn forwarded_write_gets_its_true_outcome_although_the_leader_dies() {
     let mut executed = 0;
@@ -188,6 +192,31 @@ fn forwarded_write_is_executed_once_although_its_message_is_lost() {
     assert_eq!(cluster.outcome(id).map(|response| response.revision), Ok(2));
     cluster.run(ms(1_000));
     assert_eq!(cluster.simulator.node(leader).map(|raft| raft.state().revision()), Some(2));
+}
+
+#[test]
+fn forwarded_write_gets_its_outcome_although_the_follower_stalls_during_a_burst() {
+    let mut cluster = Cluster::with_config(0, 3, small_log);
+    let (leader, follower) = cluster.elect();
+    cluster.simulator.pause(follower);
+    cluster.run(ms(1_000));
+    // More messages than the leader sends to a member that doesn't respond.
+    (0..300).for_each(|_| cluster.write(leader, Operation::put("a", vec![7; 1_000])));
+    let id = cluster.propose(follower, Operation::put("b", "1"));
+    cluster.simulator.resume(follower);
+    assert_eq!(cluster.outcome(id).map(|response| response.revision), Ok(302));
+}
+
+#[test]
+fn hung_follower_does_not_keep_the_leader_from_compacting_its_log_forever() {
+    let mut cluster = Cluster::with_config(0, 3, small_log);
+    let (leader, follower) = cluster.elect();
+    cluster.simulator.pause(follower);
+    (0..10).for_each(|_| cluster.write(leader, Operation::put("a", vec![7; 10_000])));
+    cluster.run(ms(60_000));
+    cluster.write(leader, Operation::put("a", "1"));
+    let bytes = cluster.simulator.node(leader).expect("it runs").stats().log_bytes;
+    assert!(bytes <= small_log(leader).log_bytes, "the log has {bytes} bytes");
 }
 
 #[test]

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use protocol::NodeId;
-use raft_protocol::{ConfChange, Config, Route};
+use raft_protocol::{ConfChange, Route};
 use raft_store::replicated::{Message, Request};
 use raft_store::{Operation, Query};
 use simulator::FaultProfile;
 
-use super::Cluster;
+use super::{Cluster, small_log};
 use crate::ms;
 
 const MEGABIT: u64 = 1_000_000;
@@ -59,8 +59,7 @@ fn follower_catches_up_by_the_log_or_a_snapshot() {
 
 #[test]
 fn one_snapshot_is_enough_although_clients_outgrow_the_log_meanwhile() {
-    let mut cluster =
-        Cluster::with_config(0, 3, |me| Config { log_bytes: 16 << 10, ..Config::new(me) });
+    let mut cluster = Cluster::with_config(0, 3, small_log);
     let (leader, follower) = cluster.elect();
     cluster.simulator.crash(follower);
     cluster.run(ms(1_000));
