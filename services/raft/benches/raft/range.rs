@@ -2,6 +2,10 @@
 //!
 //! The writer sends its puts on schedule without waiting for responses, so a stall in the leader
 //! counts against every put that falls within it.
+//!
+//! The two clusters take turns in short rounds. After heavy writes, such as those of the part
+//! `large`, a virtual disk can stall for 100 ms every few seconds. If each cluster had one long
+//! turn, only the first one would meet these stalls.
 
 use std::time::{Duration, Instant};
 
@@ -22,19 +26,24 @@ const VALUE_BYTES: [usize; 2] = [64, 1000];
 const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 const RANGE_DEADLINE: Duration = Duration::from_secs(60);
 
-/// One cluster's results.
+/// One cluster's results in a round, or in all rounds of a run.
+#[derive(Default)]
 struct Results {
     ranges: Tally,
     puts: Tally,
     elections: f64,
 }
 
-/// Measures one cluster after the other.
+/// Measures each size of value in several runs.
 pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
     for bytes in VALUE_BYTES {
-        let run = async |kind| read_beside_writer(cli, kind, bytes, schedule).await;
-        let [ours, baseline] = alternate([Kind::Ours, Kind::Etcd], schedule.runs, run).await?;
+        let (mut ours, mut baseline) = (Vec::new(), Vec::new());
+        for _ in 0..schedule.runs {
+            let [our_run, baseline_run] = run(cli, bytes, schedule).await?;
+            ours.push(our_run);
+            baseline.push(baseline_run);
+        }
         let keys = number(schedule.keys as f64);
         let title =
             format!("ranges over {keys} keys of {bytes} bytes, and a put every {WRITE_INTERVAL:?}");
@@ -60,19 +69,32 @@ pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec
     Ok(sections)
 }
 
-async fn read_beside_writer(
-    cli: &Cli,
-    kind: Kind,
-    value_bytes: usize,
-    schedule: Schedule,
-) -> anyhow::Result<Results> {
-    let cluster = RaftCluster::start(cli, kind).await?;
-    cluster.clients(&ALL_NODES).fill(schedule.keys, value(value_bytes)).await?;
+/// Starts and fills our cluster and etcd's, and returns their results in that order.
+async fn run(cli: &Cli, value_bytes: usize, schedule: Schedule) -> anyhow::Result<[Results; 2]> {
+    let clusters =
+        [RaftCluster::start(cli, Kind::Ours).await?, RaftCluster::start(cli, Kind::Etcd).await?];
+    for cluster in &clusters {
+        cluster.clients(&ALL_NODES).fill(schedule.keys, value(value_bytes)).await?;
+    }
     tokio::time::sleep(schedule.warm_up).await;
+    let round = async |cluster| read_beside_writer(cluster, schedule).await;
+    let sides = alternate(clusters.each_ref(), schedule.rounds, round).await?;
+    Ok(sides.map(|rounds| {
+        let mut sum = Results::default();
+        for round in rounds {
+            sum.ranges.merge(&round.ranges);
+            sum.puts.merge(&round.puts);
+            sum.elections += round.elections;
+        }
+        sum
+    }))
+}
+
+async fn read_beside_writer(cluster: &RaftCluster, schedule: Schedule) -> anyhow::Result<Results> {
     let leader = cluster.agreed_leader().await?;
     let address = cluster.nodes.address(leader);
     let term = cluster.term().await?;
-    let duration = schedule.round * schedule.rounds as u32;
+    let duration = schedule.round;
     // The reader has its own thread, because decoding a response would delay the writer.
     let reader = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
