@@ -38,7 +38,8 @@ struct Results {
 pub(super) async fn measure(cli: &Cli, schedule: Schedule) -> anyhow::Result<Vec<Section>> {
     let mut sections = Vec::new();
     for bytes in VALUE_BYTES {
-        let (mut ours, mut baseline) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut baseline = Vec::new();
         for _ in 0..schedule.runs {
             let [our_run, baseline_run] = run(cli, bytes, schedule).await?;
             ours.push(our_run);
