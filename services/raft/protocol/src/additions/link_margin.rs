@@ -3,8 +3,9 @@
 //!
 //! The paper requires a timeout well above the network's round trip, and leaves it to the operator
 //! to choose one (§5.6). Here the host measures the links, and the timeouts grow with the round
-//! trip to a majority of the voters. The read lease never grows, because safety depends on all
-//! servers agreeing on its length.
+//! trip to a majority of the voters. The election timeout also allows for a distant leader, but only
+//! up to a limit, because that delays the failover. The read lease never grows, because safety
+//! depends on all servers agreeing on its length.
 
 use std::time::Duration;
 
@@ -30,9 +31,19 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn election_margin(&self) -> Duration {
         let longest = *self.config.election_timeout.end();
         let share = self.election_timeout.div_duration_f64(longest);
-        // After a vote, the winner's first heartbeat is a whole round trip away.
-        let candidate = self.voted_for.filter(|_| self.leader.is_none());
-        self.links.margin.mul_f64(share.min(1.0)).max(self.round_trip(candidate).min(longest))
+        self.links.margin.mul_f64(share.min(1.0)).max(self.heartbeat_margin().min(longest))
+    }
+
+    /// How much longer than the shortest timeout the next heartbeat may take. It comes from the
+    /// leader, or from the candidate that has this server's vote, so only that link matters.
+    ///
+    /// A candidate's first heartbeat comes a round trip after the vote. A heartbeat behind a long
+    /// message waits a round trip for TCP's window, before any progress shows (`keep_alive.rs`).
+    /// A lost packet adds a second round trip.
+    fn heartbeat_margin(&self) -> Duration {
+        let shortest = *self.config.election_timeout.start();
+        let slack = shortest.saturating_sub(self.config.heartbeat_interval);
+        (2 * self.round_trip(self.leader.or(self.voted_for))).saturating_sub(slack)
     }
 
     fn round_trip(&self, server: Option<NodeId>) -> Duration {

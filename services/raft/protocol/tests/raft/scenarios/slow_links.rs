@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use protocol::NodeId;
-use raft_protocol::{ConfChange, Route};
+use raft_protocol::{ConfChange, Config, Route};
 use raft_store::replicated::{Message, Request};
 use raft_store::{Operation, Query};
 use simulator::FaultProfile;
@@ -108,6 +108,41 @@ fn leadership_moves_to_a_server_that_is_far_from_the_majority() {
         cluster.run(ms(10_000));
         assert!(cluster.outcomes.is_empty(), "the transfer has failed: {:?}", cluster.outcomes);
         assert_eq!(cluster.elect().0, distant);
+    }
+}
+
+/// The simulator's links have no congestion window, so a pause stands in for TCP's wait.
+#[test]
+fn distant_leader_survives_a_stall_of_two_round_trips() {
+    for delay in [ms(40), ms(70), ms(95)] {
+        let mut cluster = Cluster::new(0, 5, true);
+        let (leader, _) = cluster.elect();
+        cluster.simulator.slow_down(leader, delay, ms(5_000));
+        for _ in 0..10 {
+            // Each stall starts at another point between two heartbeats.
+            cluster.run(ms(10_007));
+            cluster.simulator.pause(leader);
+            cluster.run(4 * delay);
+            cluster.simulator.resume(leader);
+        }
+        assert_eq!(cluster.suspicions, 0, "at a delay of {delay:?}");
+    }
+}
+
+#[test]
+fn distance_of_a_hung_leader_delays_the_failover_by_at_most_one_timeout() {
+    for (delay, limit) in [(ms(20), ms(180)), (ms(100), ms(480)), (ms(2_000), ms(480))] {
+        let mut cluster =
+            Cluster::with_config(0, 5, |me| Config { handover: false, ..Config::new(me) });
+        let (leader, _) = cluster.elect();
+        cluster.simulator.slow_down(leader, delay, ms(30_000));
+        cluster.run(ms(40_000));
+        assert_eq!(cluster.suspicions, 0);
+        cluster.simulator.pause(leader);
+        // The last heartbeat is still on its way.
+        cluster.run(delay);
+        let waited = cluster.run_until(|cluster| 0 < cluster.suspicions);
+        assert!(waited <= limit, "{waited:?} at a delay of {delay:?}");
     }
 }
 
