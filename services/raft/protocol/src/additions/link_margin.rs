@@ -3,8 +3,8 @@
 //!
 //! The paper requires a timeout well above the network's round trip, and leaves it to the operator
 //! to choose one (§5.6). Here the host measures the links, and the timeouts grow with the round
-//! trip to a majority of the voters. The election timeout also allows for a distant leader, but only
-//! up to a limit, because that delays the failover. The read lease never grows, because safety
+//! trip to a majority of the voters. The election timeout also allows for a distant leader, but
+//! only up to a limit, because that delays the failover. The read lease never grows, because safety
 //! depends on all servers agreeing on its length.
 
 use std::time::Duration;
