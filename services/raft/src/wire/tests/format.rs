@@ -146,7 +146,8 @@ fn bytes_on_disk_never_change() {
     let chunks = encode_chunks(&snapshot).map(|chunk| chunk.encode_to_vec());
     let lines: Vec<_> =
         entries.chain(chunks).map(|bytes| bytes.escape_ascii().to_string()).collect();
-    let expected: Vec<_> = include_str!("format.txt").lines().collect();
+    let expected: Vec<_> =
+        include_str!("../../../tests/samples/every-record-3.txt").lines().collect();
     for (line, expected) in lines.iter().zip(&expected) {
         assert_eq!(line, expected);
     }
