@@ -10,6 +10,7 @@
 //! - `shutdown.rs`: the shutdown signal.
 //! - `span.rs`: spans, and how their context travels between processes.
 //! - `status.rs`: gRPC errors with machine-readable details.
+//! - `stored.rs`: errors for stored data that this version can't read.
 //! - `terminal.rs`: output that doesn't disturb a prompt.
 //! - `tls.rs`: certificates for mutual TLS.
 //! - `trust.rs`: checks that no other user controls a path that we write to.
@@ -24,6 +25,7 @@ pub(crate) mod settings;
 pub(crate) mod shutdown;
 pub(crate) mod span;
 pub mod status;
+pub mod stored;
 pub mod terminal;
 pub(crate) mod tls;
 pub mod trust;

@@ -31,7 +31,7 @@ pub use self::base::settings::{
 pub use self::base::shutdown::Shutdown;
 pub use self::base::status::RpcResult;
 pub use self::base::tls::Tls;
-pub use self::base::{advice, clock, disk, platform, status, terminal, trust};
+pub use self::base::{advice, clock, disk, platform, status, stored, terminal, trust};
 pub use self::context::Chassis;
 pub use self::driver::event_loop::{EffectHandler, drive};
 pub use self::driver::faults::{Delivery, Flow, InjectedFaults, NetworkFaults};
