@@ -169,11 +169,16 @@ impl<Id: Copy + Debug + Ord> Cluster<Id> {
     }
 }
 
-/// Copies a node's data directory, which has no subdirectories.
+/// Copies a directory with everything in it.
 pub fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for file in std::fs::read_dir(from).unwrap().flatten() {
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+        let copy = to.join(file.file_name());
+        if file.path().is_dir() {
+            copy_directory(&file.path(), &copy);
+        } else {
+            std::fs::copy(file.path(), copy).unwrap();
+        }
     }
 }
 

@@ -9,6 +9,7 @@
 //! - [`health`] checks whether a process is serving.
 //! - [`peers`] sends a forged handshake to a node.
 //! - [`process`] starts a single process and finds free ports.
+//! - [`samples`] provides the data that released versions wrote, and pins stored types.
 //! - [`server`] provides servers with injected faults, for testing clients.
 //! - [`slow_link`] limits the bandwidth to a server.
 //! - [`wait`] polls for a condition.
@@ -25,6 +26,7 @@ pub mod health;
 pub mod http;
 pub mod peers;
 pub mod process;
+pub mod samples;
 pub mod server;
 pub mod slow_link;
 pub mod wait;
