@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use chassis::stored;
 use chord_protocol::{Change, Record, StoredNode};
 use serde::{Deserialize, Serialize};
 use wal::frame::FRAME_HEADER;
@@ -50,7 +51,7 @@ impl Storage {
     ///
     /// # Errors
     ///
-    /// The directory is in use, damaged or from another kind of ring, or the disk fails.
+    /// The directory is in use, damaged, too new or from another kind of ring, or the disk fails.
     pub(crate) fn open(path: &Path, ring: &str, quota: u64) -> anyhow::Result<(Self, StoredNode)> {
         let directory = Arc::new(Directory::open(path, ADVICE)?);
         let origin = read_meta(&directory, ring)?;
@@ -120,14 +121,8 @@ fn read_meta(directory: &Directory, ring: &str) -> anyhow::Result<Origin> {
         read => read.map_err(|error| directory.io_error("read meta", &error))?,
     };
     let meta: Meta =
-        serde_json::from_slice(&text).map_err(|error| directory.damage_error(META, error))?;
+        stored::decode_json(&text, FORMAT).map_err(|error| directory.read_error(META, error))?;
     let path = directory.path.display();
-    ensure!(
-        meta.format == FORMAT,
-        "data directory {path} has format {}, but this program supports {FORMAT}; use the version \
-         that created it",
-        meta.format
-    );
     ensure!(
         meta.ring == ring,
         "data directory {path} belongs to ring {}, but this node is in ring {ring}; restore \
@@ -143,7 +138,7 @@ fn initialize(directory: &Directory, ring: &str) -> anyhow::Result<Origin> {
         return Err(directory.damage_error(META, "it is missing, but there is a log"));
     }
     let meta = Meta { format: FORMAT, ring: ring.to_owned(), identity: chassis::seed() };
-    Log::create(directory, origin(&meta), &rmp_serde::to_vec(&Vec::<Record>::new())?)?;
+    Log::create(directory, origin(&meta), 1, &rmp_serde::to_vec(&Vec::<Record>::new())?)?;
     let text = serde_json::to_vec(&meta)?;
     let written = directory.create(META, |file| file.write_all(&text));
     written.map_err(|error| directory.io_error("write meta", &error))?;
@@ -157,9 +152,10 @@ fn origin(meta: &Meta) -> Origin {
 
 #[cfg(test)]
 mod tests {
-    use chord_protocol::{Chord, Config, Id, Membership, Peer, StoredVotes};
+    use chord_protocol::{Chord, Config, Content, Id, Item, Membership, Peer, StoredVotes};
     use rand::SeedableRng as _;
     use rand::rngs::StdRng;
+    use testing::samples::{self, Schema};
 
     use super::*;
 
@@ -183,26 +179,52 @@ mod tests {
         Ok(stored.membership().unwrap().identity)
     }
 
-    /// The sample is from a single node that saved `kept` and `gone`, removed `gone`, and was
-    /// killed. Most of the log's trailing zeros have been removed.
+    const SAMPLE_RING: &str = "'ensemble' without a registry";
+
     #[test]
-    fn directory_of_format_1_keeps_its_keys() {
-        let directory = tempfile::tempdir().unwrap();
-        for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1")).unwrap() {
-            let file = file.unwrap();
-            fs::write(directory.path().join(file.file_name()), fs::read(file.path()).unwrap())
-                .unwrap();
+    fn stored_types_change_only_with_the_format() {
+        Schema::of::<Meta>().and::<Content>().and::<Change>().assert_is_format(FORMAT);
+    }
+
+    /// Each sample is from a killed node that had written a checkpoint, handed some keys to a new
+    /// node, and got them back. Most of the zeros that pad the log's segments have been removed.
+    #[test]
+    fn directories_of_released_versions_keep_their_keys_and_votes() {
+        for sample in ["format-1-285b24bf", "format-1-fec8e2cb"] {
+            let directory = samples::copy(sample);
+            let (_, stored) = Storage::open(directory.path(), SAMPLE_RING, u64::MAX).unwrap();
+            let Membership { me, bits, successors, .. } = stored.membership().unwrap().clone();
+            assert_eq!((&*me.address, &*successors[0].address), ("127.0.0.1:721", "127.0.0.1:723"));
+            let random = StdRng::seed_from_u64(0);
+            let node = Chord::restore(Config::new(me.clone(), bits), Vec::new(), stored, random);
+            assert!(node.votes().assignment(me.id).unwrap().is_committed, "{sample}");
+            let describe = |item: Item| match item.content {
+                Content::Value(value) => {
+                    format!("{}={}", item.key.escape_ascii(), value.escape_ascii())
+                }
+                Content::Tombstone(_) => format!("{} removed", item.key.escape_ascii()),
+            };
+            let mut items: Vec<_> = node.first_items().into_iter().map(describe).collect();
+            items.sort();
+            let numbered = (1..=8).map(|number| format!("key{number}=value{number}"));
+            let mut expected = vec![r"binary=\xff\x00".to_owned(), "filler removed".into()];
+            expected.extend(["gone removed".into()].into_iter().chain(numbered));
+            expected.push("updated=new".into());
+            assert_eq!(items, expected, "{sample}");
         }
-        let (_, stored) =
-            Storage::open(directory.path(), "'ensemble' without a registry", u64::MAX).unwrap();
-        let Membership { me, bits, .. } = stored.membership().unwrap().clone();
-        assert_eq!(&*me.address, "127.0.0.1:45001");
-        let random = StdRng::seed_from_u64(0);
-        let node = Chord::restore(Config::new(me, bits), Vec::new(), stored, random);
-        let value = node.value(Id(2_189_310_299_878_276_472), &"kept".into());
-        assert_eq!(value, Some(&"value".into()));
-        let view = protocol::Protocol::view(&node);
-        assert_eq!(view.keys + view.replica_keys, 1);
+    }
+
+    #[test]
+    fn newer_format_or_unknown_record_is_not_called_damaged() {
+        let directory = samples::copy("format-1-fec8e2cb");
+        let open = || Storage::open(directory.path(), SAMPLE_RING, u64::MAX);
+        let unknown = rmp_serde::to_vec(&[["Unknown"]]).unwrap();
+        open().unwrap().0.log.append([vec![0; FRAME_HEADER], unknown].concat()).unwrap();
+        let error = open().err().unwrap().to_string();
+        assert!(error.contains("cannot decode it") && !error.contains("empty"), "{error}");
+        fs::write(directory.path().join(META), r#"{"format":2}"#).unwrap();
+        let error = open().err().unwrap().to_string();
+        assert!(error.contains("a newer version") && !error.contains("empty"), "{error}");
     }
 
     #[test]

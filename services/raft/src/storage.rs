@@ -7,6 +7,7 @@
 //! | `log-…` | a segment of the log: frames of records, each made durable with one sync |
 //! | `watermark` | how far the log has been synced, which reveals damage to its end |
 //! | `snapshot-…` | the store and the members after some entry |
+//! | `ensemble-migration` | the new files, while `migration.rs` converts an earlier format |
 //! | `….new` | an unfinished file, which is removed at the next start |
 //!
 //! Opening the directory either returns everything that was made durable, complete and in order, or
@@ -17,6 +18,7 @@
 
 pub(crate) mod fuzz;
 mod meta;
+mod migration;
 mod recovery;
 mod replay;
 mod snapshot;
@@ -83,8 +85,8 @@ impl Storage {
     ///
     /// # Errors
     ///
-    /// Another process uses the directory, it has another owner, it is damaged, or the disk fails.
-    /// The error says which, and what to do.
+    /// Another process uses the directory, it has another owner, it is damaged or too new, or the
+    /// disk fails. The error says which, and what to do.
     pub fn open(directory: &Path, owner: &Owner) -> anyhow::Result<(Self, Vec<Record>)> {
         let directory = Directory::open(directory, ADVICE)?;
         let meta = match Meta::read(&directory)? {
@@ -102,9 +104,10 @@ impl Storage {
         purpose: Purpose,
     ) -> anyhow::Result<(Self, Vec<Record>)> {
         let directory = Arc::new(directory);
+        migration::run(&directory, &meta)?;
         let failed = |error| directory.io_error("clean up unfinished work", &error);
         directory.clear_unfinished(is_data_file).map_err(failed)?;
-        let origin = Origin { node: meta.node.0, identity: meta.identity };
+        let origin = meta.origin();
         let (mut state, mut replay) = replay::read(&directory, origin)?;
         let records = recovered_records(&directory, origin, &state)?;
         if purpose == Purpose::Recovery && replay.accept_loss() {
@@ -250,8 +253,7 @@ fn initialize(directory: &Directory, owner: &Owner) -> anyhow::Result<Meta> {
         return Err(directory.damage_error(meta::NAME, "it is missing, but there is a log"));
     }
     let meta = Meta::new(owner);
-    let origin = Origin { node: owner.node.0, identity: meta.identity };
-    Log::create(directory, origin, &replay::encode_last(<_>::default()))?;
+    Log::create(directory, meta.origin(), 1, &replay::encode_last(<_>::default()))?;
     meta.write(directory).map_err(|error| directory.io_error("write meta", &error))?;
     Ok(meta)
 }

@@ -52,7 +52,7 @@ fn time(field: &str, number: u64) -> Parsed<Time> {
     bounded(field, number).map(Time)
 }
 
-fn pack(value: &impl Serialize) -> Bytes {
+pub(crate) fn pack(value: &impl Serialize) -> Bytes {
     let mut bytes = Vec::with_capacity(COMMAND_BYTES);
     rmp_serde::encode::write_named(&mut bytes, value).expect("commands and chunks can be written");
     bytes.into()
@@ -60,7 +60,7 @@ fn pack(value: &impl Serialize) -> Bytes {
 
 /// Decodes a value as a link does. Its limit on nesting protects the stack, and is enough for
 /// transactions of [`store::DEPTH_LIMIT`] levels.
-fn unpack<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Parsed<T> {
+pub(crate) fn unpack<T: DeserializeOwned>(field: &str, bytes: &[u8]) -> Parsed<T> {
     codec::decode(bytes).map_err(|error| field_error(field, error.to_string()))
 }
 

@@ -52,7 +52,9 @@ pub struct Membership {
     pub predecessor: Option<Peer>,
     /// The nodes after it, in order.
     pub successors: Vec<Peer>,
-    /// How many times in a row the node has stopped soon after it started.
+    /// How many times in a row the node has stopped soon after it started. A stored record may end
+    /// before this field.
+    #[serde(default)]
     pub short_runs: u32,
 }
 

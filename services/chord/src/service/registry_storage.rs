@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::disk::{Directory, write_durably};
+use chassis::stored::undecodable;
 use chord_protocol::{Id, IdSpace, Peer};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::spawn_blocking;
@@ -46,16 +47,12 @@ impl RegistryStorage {
         let is_shared = directory == Path::new(DEFAULT_DIRECTORY);
         let ring_path =
             if is_shared { path.with_extension("ring") } else { directory.join("ring") };
-        let failed = || {
-            let path = ring_path.display();
-            format!(
-                "cannot read {path}; if it is damaged, delete it, and start the nodes that have \
-                 data first"
-            )
-        };
+        let failed = || format!("cannot read {}", ring_path.display());
         let ring = match fs::read_to_string(&ring_path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            text => Some(text.with_context(failed)?.parse().with_context(failed)?),
+            text => {
+                Some(text.with_context(failed)?.parse().map_err(undecodable).with_context(failed)?)
+            }
         };
         Ok(Self {
             path,
@@ -81,15 +78,7 @@ impl RegistryStorage {
 
     /// Restores the ids of all nodes that may still run.
     pub(crate) async fn load(&self, lease: Duration) -> anyhow::Result<NodeTable> {
-        let path = self.path.display();
-        let text = match fs::read_to_string(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-            text => text.with_context(|| format!("cannot read {path}"))?,
-        };
-        let parse = |line| {
-            self.parse(line).with_context(|| format!("{path} has a malformed line: {line:?}"))
-        };
-        let peers = text.lines().map(parse).collect::<anyhow::Result<_>>()?;
+        let peers = self.read().with_context(|| format!("cannot read {}", self.path.display()))?;
         let mut table = NodeTable::new(self.id_space, lease);
         for (peer, state) in probe(peers).await {
             if state != ProcessState::Exited {
@@ -97,6 +86,15 @@ impl RegistryStorage {
             }
         }
         Ok(table)
+    }
+
+    fn read(&self) -> anyhow::Result<Vec<Peer>> {
+        let text = match fs::read_to_string(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            text => text?,
+        };
+        let unknown = |line| undecodable(format!("the line {line:?} is not `ID ADDRESS`"));
+        text.lines().map(|line| self.parse(line).ok_or_else(|| unknown(line))).collect()
     }
 
     fn parse(&self, line: &str) -> Option<Peer> {
@@ -126,5 +124,32 @@ impl RegistryStorage {
             anyhow::Ok(())
         };
         spawn_blocking(write).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn released_files_are_read_and_written_unchanged() {
+        let directory = testing::samples::copy("registry-fec8e2cb");
+        let open = || RegistryStorage::open(directory.path(), "127.0.0.1:50080", IdSpace::new(5));
+        let storage = open().unwrap();
+        assert_eq!(storage.ring.get(), Some(&7_263_704_807_784_329_393));
+        let peers = storage.read().unwrap();
+        assert_eq!((peers.len(), peers[0].id, &*peers[0].address), (6, Id(2), "127.0.0.1:50083"));
+        let released = fs::read(&storage.path).unwrap();
+        storage
+            .store(|| peers.into_iter().map(|peer| (peer.id, peer.address)).collect())
+            .await
+            .unwrap();
+        assert_eq!(fs::read(&storage.path).unwrap(), released);
+
+        for path in [&storage.path, &storage.ring_path] {
+            fs::write(path, "format 2").unwrap();
+            let error = format!("{:#}", open().and_then(|storage| storage.read()).unwrap_err());
+            assert!(error.contains("cannot decode it") && !error.contains("delete"), "{error}");
+        }
     }
 }

@@ -103,6 +103,28 @@ impl Directory {
         Ok(file)
     }
 
+    /// Opens a directory inside this one, in which a migration can prepare its files.
+    pub fn subdirectory(&self, name: &str) -> anyhow::Result<Self> {
+        let subdirectory = Self::open(&self.path.join(name), self.advice)?;
+        self.entries.sync().map_err(|error| self.io_error(&format!("create {name}"), &error))?;
+        Ok(subdirectory)
+    }
+
+    /// Moves the files of a subdirectory into this one, replacing those with the same names, and
+    /// then removes it. If a crash interrupts this, another call moves the remaining files.
+    pub fn adopt(&self, name: &str) -> io::Result<()> {
+        let subdirectory = self.path.join(name);
+        let files = match fs::read_dir(&subdirectory) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            files => files?.collect::<io::Result<Vec<_>>>()?,
+        };
+        for file in files.iter().map(fs::DirEntry::file_name).filter(|file| file != LOCK_FILE) {
+            self.entries.rename(Path::new(name).join(&file), &file)?;
+        }
+        self.entries.sync()?;
+        fs::remove_dir_all(subdirectory)
+    }
+
     /// An error about a failed operation, with the directory, the reason and the remedy.
     pub fn io_error(&self, operation: &str, error: &io::Error) -> anyhow::Error {
         let full = [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::FileTooLarge];
@@ -114,7 +136,17 @@ impl Directory {
         anyhow!("cannot {operation} in data directory {}: {error}; {remedy}", self.path.display())
     }
 
-    /// An error about a damaged file.
+    /// Adds a file's path to an error from [`chassis::stored`].
+    pub fn read_error(&self, name: &str, error: anyhow::Error) -> anyhow::Error {
+        anyhow!("cannot read {}: {error:#}", self.path.join(name).display())
+    }
+
+    /// An error about a file whose checksums are right, but whose content this version can't use.
+    pub fn decode_error(&self, name: &str, reason: impl Display) -> anyhow::Error {
+        self.read_error(name, chassis::stored::undecodable(reason))
+    }
+
+    /// An error about a file that is missing, is from another directory, or has a wrong checksum.
     pub fn damage_error(&self, name: &str, reason: impl Display) -> anyhow::Error {
         anyhow!(
             "cannot use {}: {reason:#}; this node's state is damaged, so {}",

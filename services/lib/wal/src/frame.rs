@@ -8,9 +8,10 @@
 use std::io::{self, Read};
 use std::ops::Range;
 
-use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+
+use crate::Directory;
 
 /// The size of a frame before its payload.
 pub const FRAME_HEADER: usize = 20;
@@ -60,18 +61,22 @@ impl Header {
         bytes
     }
 
-    /// Reads the first bytes of a file, which must be of this kind.
-    pub fn decode(kind: [u8; 8], bytes: &[u8]) -> anyhow::Result<Self> {
-        let bytes = bytes.get(..Self::LENGTH).context("its header is incomplete")?;
+    /// Reads the first bytes of the file `name`, which must be of this kind.
+    pub fn decode(
+        kind: [u8; 8],
+        bytes: &[u8],
+        directory: &Directory,
+        name: &str,
+    ) -> anyhow::Result<Self> {
+        let damage = |reason| directory.damage_error(name, reason);
+        let bytes = bytes.get(..Self::LENGTH).ok_or_else(|| damage("its header is incomplete"))?;
         if crc32c(&bytes[..44]) != u32_at(bytes, 44) {
-            bail!("its header has the wrong checksum");
+            return Err(damage("its header has the wrong checksum"));
         }
+        chassis::stored::check_format(u32_at(bytes, 8), Self::FORMAT)
+            .map_err(|error| directory.read_error(name, error))?;
         if bytes[..8] != kind {
-            bail!("its header belongs to another kind of file");
-        }
-        let format = u32_at(bytes, 8);
-        if format != Self::FORMAT {
-            bail!("its format is {format}, but this program supports {}", Self::FORMAT);
+            return Err(directory.decode_error(name, "its header belongs to another kind of file"));
         }
         let origin = Origin { node: u64_at(bytes, 12), identity: u64_at(bytes, 20) };
         Ok(Self { kind, origin, name: [u64_at(bytes, 28), u64_at(bytes, 36)] })
@@ -252,13 +257,29 @@ mod tests {
                 assert_eq!(scan(&header, flipped).tail, Tail::Damaged, "bit {bit} of byte {at}");
             }
         }
+    }
+
+    #[test]
+    fn header_is_damaged_only_if_its_checksum_is_wrong() {
+        let root = tempfile::tempdir().unwrap();
+        let advice = crate::Advice { setting: "", replacement: "" };
+        let directory = Directory::open(root.path(), advice).unwrap();
+        let (header, mut bytes, _) = segment();
+        let error = |bytes: &[u8]| {
+            Header::decode(header.kind, bytes, &directory, "log").unwrap_err().to_string()
+        };
         for at in 0..Header::LENGTH {
             for bit in 0..8 {
                 let mut flipped = bytes.clone();
                 flipped[at] ^= 1 << bit;
-                assert!(Header::decode(header.kind, &flipped).is_err(), "bit {bit} of byte {at}");
+                assert!(error(&flipped).contains("damaged"), "bit {bit} of byte {at}");
             }
         }
+        bytes[8] += 1;
+        let checksum = crc32c(&bytes[..44]);
+        bytes[44..48].copy_from_slice(&checksum.to_le_bytes());
+        let error = error(&bytes);
+        assert!(error.contains("a newer version") && !error.contains("damaged"), "{error}");
     }
 
     #[test]

@@ -37,13 +37,19 @@ impl Log {
         }
     }
 
-    /// Creates a log whose first frame has this payload, which must not be empty.
-    pub fn create(directory: &Directory, origin: Origin, payload: &[u8]) -> anyhow::Result<()> {
+    /// Creates a log that begins with the segment `sequence`. Its first frame has this payload,
+    /// which must not be empty.
+    pub fn create(
+        directory: &Directory,
+        origin: Origin,
+        sequence: u64,
+        payload: &[u8],
+    ) -> anyhow::Result<()> {
         let failed = |error| directory.io_error("create the log", &error);
         watermark::write(directory, origin, 0).map_err(failed)?;
         let mut frame = [&[0; FRAME_HEADER], payload].concat();
-        segment::header(origin, 1).seal(Header::LENGTH as u64, 1, &mut frame);
-        Segment::create(directory, origin, 1, MIN_BYTES, &frame).map(drop).map_err(failed)
+        segment::header(origin, sequence).seal(Header::LENGTH as u64, 1, &mut frame);
+        Segment::create(directory, origin, sequence, MIN_BYTES, &frame).map(drop).map_err(failed)
     }
 
     pub(crate) fn new(

@@ -22,7 +22,7 @@ pub struct Position {
     pub is_first: bool,
 }
 
-/// Receives the payload of each frame. An error is reported as damage to that frame.
+/// Receives the payload of each frame. Its checksum is right, so an error is not damage.
 type Apply<'a> = &'a mut dyn FnMut(Position, Bytes) -> anyhow::Result<()>;
 
 /// A log that has been read. No file changes until [`Self::into_log`].
@@ -54,7 +54,7 @@ impl Replay {
     ///
     /// # Errors
     ///
-    /// The log is missing or damaged, or the disk fails.
+    /// The log is missing or damaged, `apply` fails, or the disk fails.
     pub fn read(
         directory: Arc<Directory>,
         origin: Origin,
@@ -168,8 +168,10 @@ impl Replay {
             }
             self.frame_number = frame.number;
             let position = Position { sequence, is_first: frame.offset == Header::LENGTH };
-            apply(position, frame.payload)
-                .map_err(|reason| self.damage_error(sequence, frame.offset, &reason))?;
+            apply(position, frame.payload).map_err(|reason| {
+                let reason = format!("in the frame at offset {}, {reason:#}", frame.offset);
+                self.directory.decode_error(&segment::name(sequence), reason)
+            })?;
         }
         self.current = Some((header, bytes.slice(..scan.end)));
         Ok(())

@@ -109,8 +109,7 @@ pub(crate) fn read(directory: &Directory, sequence: u64) -> anyhow::Result<(Head
     let name = name(sequence);
     let bytes = fs::read(directory.path.join(&name));
     let bytes = bytes.map_err(|error| directory.io_error(&format!("read {name}"), &error))?;
-    let header =
-        Header::decode(KIND, &bytes).map_err(|reason| directory.damage_error(&name, &reason))?;
+    let header = Header::decode(KIND, &bytes, directory, &name)?;
     if header.name[0] != sequence {
         let reason = format!("its header says that it is segment {}", header.name[0]);
         return Err(directory.damage_error(&name, &reason));

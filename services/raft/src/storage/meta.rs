@@ -4,21 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
+use chassis::stored;
 use protocol::NodeId;
 use raft_protocol::EntryId;
 use serde::{Deserialize, Serialize};
-use wal::Directory;
+use wal::{Directory, Origin};
 
-use super::Owner;
+use super::{Owner, migration};
 
 pub(super) const NAME: &str = "meta";
 const KIND: &str = "ensemble-raft";
-/// The format of the whole directory.
-const FORMAT: u32 = 3;
+/// The format of the whole directory. `migration.rs` converts the earlier ones.
+pub(super) const FORMAT: u32 = 4;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Meta {
+    /// The format in which the directory was found.
+    #[serde(skip)]
+    pub(super) found_format: u32,
     pub(super) cluster: String,
     pub(super) node: NodeId,
     /// The random identity of the directory, which is in the header of each file.
@@ -49,6 +53,7 @@ pub(super) struct Meta {
 impl Meta {
     pub(super) fn new(owner: &Owner) -> Self {
         Self {
+            found_format: FORMAT,
             cluster: owner.cluster.clone(),
             node: owner.node,
             identity: chassis::seed(),
@@ -61,6 +66,10 @@ impl Meta {
             bootstrap: None,
             announced_address: None,
         }
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        Origin { node: self.node.0, identity: self.identity }
     }
 
     pub(super) fn write(&self, directory: &Directory) -> io::Result<()> {
@@ -76,31 +85,23 @@ impl Meta {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| directory.io_error("read meta", &error))?,
         };
-        let text = String::from_utf8(text);
-        let text = text.map_err(|_| directory.damage_error(NAME, "it is not valid UTF-8"))?;
+        let text = String::from_utf8_lossy(&text);
         let mut lines = text.splitn(3, '\n');
         let mut line = || lines.next().unwrap_or_default().trim_end_matches('\n');
         let kind = line();
         let checksum = line();
         let content = line();
         let format = kind.strip_prefix(KIND).and_then(|rest| rest.trim().parse::<u32>().ok());
-        match format {
-            None => {
-                return Err(directory.damage_error(NAME, "its first line is malformed"));
-            }
-            Some(FORMAT) => (),
-            Some(format) => bail!(
-                "data directory {} has format {format}, but this program supports {FORMAT}; use \
-                 the version that created it, or a later one",
-                directory.path.display()
-            ),
-        }
+        let Some(format @ 1..) = format else {
+            return Err(directory.decode_error(NAME, "its first line names no format"));
+        };
+        stored::check_format(format, FORMAT).map_err(|error| directory.read_error(NAME, error))?;
         if format!("{:08x}", crc32c::crc32c(content.as_bytes())) != checksum {
             return Err(directory.damage_error(NAME, "its content has the wrong checksum"));
         }
-        let meta: Self = serde_json::from_str(content)
-            .with_context(|| directory.damage_error(NAME, "its content is malformed"))?;
-        Ok(Some(meta))
+        let meta = migration::decode_meta(format, content);
+        let meta = meta.map_err(|error| directory.decode_error(NAME, error))?;
+        Ok(Some(Self { found_format: format, ..meta }))
     }
 
     pub(super) fn check_owner(&self, directory: &Directory, owner: &Owner) -> anyhow::Result<()> {
@@ -135,4 +136,21 @@ fn list(nodes: &BTreeSet<NodeId>) -> String {
     }
     let names = nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>();
     format!("nodes {}", names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    #[cfg(unix)]
+    #[test]
+    fn stored_types_change_only_with_the_format() {
+        use raft_store::{
+            Action, Command, Field, Operand, Operation, Output, Relation, RestoreStep, SavedItem,
+            StoreChunk, StoreError,
+        };
+        let schema = testing::samples::Schema::of::<super::Meta>();
+        let schema = schema.and::<Field>().and::<Operand>().and::<Relation>().and::<Operation>();
+        let schema = schema.and::<RestoreStep>().and::<Action>().and::<Command>();
+        let schema = schema.and::<Output>().and::<StoreError>().and::<Result<Output, StoreError>>();
+        schema.and::<SavedItem>().and::<StoreChunk>().assert_is_format(super::FORMAT);
+    }
 }

@@ -35,6 +35,9 @@ fn last_included(name: &pb::SnapshotName) -> EntryId {
     EntryId { index: Index(name.last_index), term: Term(name.last_term) }
 }
 
+/// Decodes the records in a frame.
+type Decode<'a> = &'a mut dyn FnMut(Bytes) -> anyhow::Result<pb::Records>;
+
 /// A segment before the current one, with the last entry that is still needed from it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClosedSegment {
@@ -59,7 +62,12 @@ impl LogState {
     }
 
     /// Applies the next frame.
-    fn apply_frame(&mut self, position: Position, mut payload: Bytes) -> anyhow::Result<()> {
+    fn apply_frame(
+        &mut self,
+        position: Position,
+        mut payload: Bytes,
+        decode: Decode<'_>,
+    ) -> anyhow::Result<()> {
         let Position { sequence, is_first } = position;
         let last = if is_first {
             self.segments.push_back(ClosedSegment { sequence, last_index: Index(0) });
@@ -72,7 +80,7 @@ impl LogState {
         } else {
             None
         };
-        let records = pb::Records::decode(payload)?.records;
+        let records = decode(payload)?.records;
         if let Some(last) = last
             && (self.segments.len() == 1 || last != self.last())
         {
@@ -145,14 +153,9 @@ impl LogState {
         Ok(())
     }
 
-    /// Drops the entries in the snapshot, and checks that the others are complete and in order.
+    /// Drops the entries in the snapshot, and checks that the others are in order.
     fn apply_snapshot(&mut self) -> anyhow::Result<()> {
         let index = self.snapshot.index;
-        if index < self.base.index {
-            let first = index.next();
-            let last = self.base.index;
-            bail!("entries {first} to {last} are missing, because earlier files are gone");
-        }
         let contained =
             usize::try_from(index.0 - self.base.index.0).expect("the entries were in memory");
         let dropped = self.entries.drain(..contained.min(self.entries.len())).next_back();
@@ -174,11 +177,26 @@ pub(super) fn read(
     directory: &Arc<Directory>,
     origin: Origin,
 ) -> anyhow::Result<(LogState, Replay)> {
+    read_with(directory, origin, &mut |frame| Ok(pb::Records::decode(frame)?))
+}
+
+pub(super) fn read_with(
+    directory: &Arc<Directory>,
+    origin: Origin,
+    decode: Decode<'_>,
+) -> anyhow::Result<(LogState, Replay)> {
     let mut state = LogState::default();
-    let mut apply = |position, payload| state.apply_frame(position, payload);
+    let mut apply = |position, payload| state.apply_frame(position, payload, decode);
     let replay = Replay::read(directory.clone(), origin, &mut apply)?;
     let current = state.segments.pop_back().expect("a log has a frame");
     let name = segment::name(current.sequence);
-    state.apply_snapshot().map_err(|reason| directory.damage_error(&name, &reason))?;
+    if state.snapshot.index < state.base.index {
+        let first = state.snapshot.index.next();
+        let last = state.base.index;
+        let reason =
+            format!("entries {first} to {last} are missing, because earlier files are gone");
+        return Err(directory.damage_error(&name, reason));
+    }
+    state.apply_snapshot().map_err(|reason| directory.decode_error(&name, reason))?;
     Ok((state, replay))
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read as _};
 
+use bytes::Bytes;
 use prost::Message as _;
 use proto::ensemble::raft::v1 as pb;
 use raft_protocol::EntryId;
@@ -15,6 +16,9 @@ use crate::wire::snapshot::{SnapshotDecoder, encode_chunks};
 const KIND: [u8; 8] = *b"ENSRSNAP";
 /// The number of the last frame, which contains the count of the others.
 pub(super) const END: u64 = u64::MAX;
+
+/// Decodes the chunk in a frame.
+pub(super) type Decode<'a> = &'a mut dyn FnMut(Bytes) -> anyhow::Result<pb::SnapshotChunk>;
 
 pub(super) fn name(EntryId { index, term }: EntryId) -> String {
     format!("snapshot-{:020}-{:020}", index.0, term.0)
@@ -58,6 +62,15 @@ pub(super) fn read(
     origin: Origin,
     last: EntryId,
 ) -> anyhow::Result<Snapshot> {
+    read_with(directory, origin, last, &mut |frame| Ok(pb::SnapshotChunk::decode(frame)?))
+}
+
+pub(super) fn read_with(
+    directory: &Directory,
+    origin: Origin,
+    last: EntryId,
+    decode: Decode<'_>,
+) -> anyhow::Result<Snapshot> {
     let name = name(last);
     let damage = |reason: String| directory.damage_error(&name, &reason);
     let failed = |error| directory.io_error(&format!("read {name}"), &error);
@@ -70,8 +83,7 @@ pub(super) fn read(
     let length = file.metadata().map_err(failed)?.len();
     let mut bytes = Vec::new();
     (&mut file).take(Header::LENGTH as u64).read_to_end(&mut bytes).map_err(failed)?;
-    let found =
-        Header::decode(KIND, &bytes).map_err(|reason| directory.damage_error(&name, reason))?;
+    let found = Header::decode(KIND, &bytes, directory, &name)?;
     if found != header(origin, last) {
         return Err(damage("it belongs to another snapshot or node".into()));
     }
@@ -79,23 +91,23 @@ pub(super) fn read(
     let mut offset = Header::LENGTH;
     let mut count = 0_u64;
     while (offset as u64) < length {
-        let error_at =
-            |reason: &str| damage(format!("the frame at offset {offset} is invalid: {reason}"));
+        let error_at = |reason: &str| {
+            directory.decode_error(&name, format!("in the frame at offset {offset}, {reason}"))
+        };
         let Some(frame) = found.read_frame(&mut file, offset).map_err(failed)? else {
             return Err(damage(format!("the frame at offset {offset} has the wrong checksum")));
         };
         if frame.number == END && *frame.payload == count.to_le_bytes() {
             if (frame.end as u64) < length {
-                return Err(error_at("it should be the last one, but more bytes follow"));
+                return Err(damage("more bytes follow its last frame".into()));
             }
-            return decoder.finish(last).map_err(|error| damage(error.to_string()));
+            return decoder.finish(last).map_err(|error| directory.decode_error(&name, error));
         }
         count += 1;
         if frame.number != count {
-            return Err(error_at("it is out of order"));
+            return Err(error_at("the number is out of order"));
         }
-        let chunk = pb::SnapshotChunk::decode(frame.payload)
-            .map_err(|error| error_at(&error.to_string()))?;
+        let chunk = decode(frame.payload).map_err(|error| error_at(&error.to_string()))?;
         decoder.add(chunk).map_err(|error| error_at(&error.to_string()))?;
         offset = frame.end;
     }

@@ -154,7 +154,7 @@ impl Writer {
         })
     }
 
-    fn write_records(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
+    pub(super) fn write_records(&mut self, records: Vec<Record>) -> anyhow::Result<()> {
         let mut batch = Vec::with_capacity(records.len());
         for record in records {
             match record {

@@ -66,13 +66,16 @@ impl Default for Head {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedEvent(Revision, Key, SavedItem, SavedItem);
 
+/// An item in a [`SavedEvent`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum SavedItem {
+pub enum SavedItem {
+    /// The key did not exist.
     Absent,
     /// The item that the key has in the store.
     Current,
     /// The new item of the key's event at this revision.
     Earlier(Revision),
+    /// An item that is nowhere else in the snapshot.
     Own(Item),
 }
 

@@ -27,15 +27,28 @@ pub struct Command {
     /// with different settings still agree on the result.
     #[serde(default, skip_serializing_if = "is_default")]
     pub quota_bytes: u64,
+    /// Whether the history's oldest revision counts toward the quota too. A replayed command needs
+    /// the rule under which it first ran, or a write that was rejected could succeed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_strict_quota: bool,
     /// The member that [`Action::SetAlarm`] names, as in etcd's API; 0 for all.
     #[serde(default, skip_serializing_if = "is_default")]
     pub alarm_member: u64,
+    /// The revision that the entry's changes got in the store where it first ran: see `import.rs`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub imported_revision: Option<Revision>,
 }
 
 impl<A: Into<Action>> From<A> for Command {
     fn from(action: A) -> Self {
-        let action = action.into();
-        Self { action, session_sequence: None, quota_bytes: 0, alarm_member: 0 }
+        Self {
+            action: action.into(),
+            session_sequence: None,
+            quota_bytes: 0,
+            has_strict_quota: false,
+            alarm_member: 0,
+            imported_revision: None,
+        }
     }
 }
 

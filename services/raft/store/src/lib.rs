@@ -10,6 +10,7 @@
 //! | `range.rs`, `history.rs` | reads; a read of the past undoes the later events |
 //! | `leases.rs`, `sessions.rs` | leases, sessions and their deadlines |
 //! | `restore.rs` | how a backup is loaded |
+//! | `import.rs` | commands that bring their own revisions |
 //! | `chunks.rs` | snapshots |
 //! | `pages.rs` | the copy-on-write map that makes a clone cheap |
 //! | `replicated.rs` | Raft's types for this state machine |
@@ -22,6 +23,7 @@ mod chunks;
 mod command;
 mod debug;
 mod history;
+mod import;
 mod leases;
 mod limits;
 mod pages;
@@ -40,7 +42,7 @@ use raft_protocol::{Applied, Index, StateMachine, Time};
 use serde::{Deserialize, Serialize};
 
 pub use self::bytes::Bytes;
-pub use self::chunks::{Head, SavedEvent, StoreChunk};
+pub use self::chunks::{Head, SavedEvent, SavedItem, StoreChunk};
 pub use self::command::{
     Action, Bounds, Command, Comparison, Delete, Field, KeyRange, Operand, Operation, Put, Query,
     Range, Relation, RestoreStep, SessionSequence, Sort, Transaction,
@@ -259,7 +261,7 @@ impl Store {
             Action::Operation(operation) => self.execute(operation, command.quota_bytes, batch),
             Action::Compact(revision) => self.compact(*revision).map(|()| Output::Done),
             Action::Grant(id, ttl) => {
-                self.reserve(0, command.quota_bytes)?;
+                self.reserve(0, command.quota_bytes, batch)?;
                 let is_new = self.leases.insert(*id, *ttl, self.head.time.after(*ttl));
                 is_new.then_some(Output::Granted(*id, *ttl)).ok_or(StoreError::LeaseExists(*id))
             }
@@ -286,10 +288,15 @@ impl Store {
     }
 
     /// Raises the alarm if this many more bytes would exceed the quota. A quota of 0 is none.
-    fn reserve(&mut self, bytes: u64, quota: u64) -> Result<(), StoreError> {
+    fn reserve(&mut self, bytes: u64, quota: u64, batch: &Batch) -> Result<(), StoreError> {
         // A client must be able to make room by deleting keys and compacting, so the revision that
         // this leaves in the history is free. The next write compacts a history beyond its share.
-        let used = self.item_bytes + self.history.bytes_after_oldest().min(quota / HISTORY_DIVISOR);
+        let history = if batch.has_strict_quota {
+            self.history.bytes()
+        } else {
+            self.history.bytes_after_oldest()
+        };
+        let used = self.item_bytes + history.min(quota / HISTORY_DIVISOR);
         self.head.is_full |= quota != 0 && quota < used + bytes;
         if self.head.is_full { Err(StoreError::Full) } else { Ok(()) }
     }
@@ -342,6 +349,7 @@ impl Store {
 #[derive(Default)]
 struct Batch {
     index: Index,
+    has_strict_quota: bool,
     events: Vec<Arc<Event>>,
 }
 
@@ -356,7 +364,8 @@ impl StateMachine for Store {
     /// Advances the clock, expires leases and sessions, and then runs the command.
     fn apply(&mut self, index: Index, time: Time, command: Option<&Command>) -> Applied<Self> {
         let before = (self.head.revision, self.head.compacted);
-        let mut batch = Batch { index, events: Vec::new() };
+        let has_strict_quota = command.is_some_and(|command| command.has_strict_quota);
+        let mut batch = Batch { index, has_strict_quota, events: Vec::new() };
         self.head.time = self.head.time.max(time);
         while let Some(lease) = self.leases.expired(self.head.time) {
             self.remove_lease(lease, &mut batch).expect("a lease with a deadline exists");
@@ -364,6 +373,9 @@ impl StateMachine for Store {
         self.sessions.expire(self.head.time);
         self.staged.take_if(|staged| staged.restore.deadline <= self.head.time);
         let response = command.map(|command| self.apply_once(command, &mut batch));
+        if let Some(revision) = command.and_then(|command| command.imported_revision) {
+            self.renumber(revision, &mut batch);
+        }
         self.limit_history(command.map_or(0, |command| command.quota_bytes));
         let Head { revision, compacted, .. } = self.head;
         let changes = Changes { events: batch.events, revision, compacted };

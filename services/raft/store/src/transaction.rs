@@ -54,7 +54,7 @@ impl Store {
             if let Plan::Range(range) = step { self.check_revision(range.revision) } else { Ok(()) }
         })?;
         if let Some(bytes) = added {
-            self.reserve(bytes, quota)?;
+            self.reserve(bytes, quota, batch)?;
         }
         Ok(self.run(&plan, self.next_revision(), batch))
     }

@@ -1,8 +1,7 @@
 //! Pins the on-disk format of every field and variant that a log or a snapshot can contain.
 //!
-//! `format.txt` has one entry or chunk per line. Existing data directories contain these bytes, so
-//! a line must never change. If you rename a field, keep its old name with `#[serde(rename)]`. If
-//! you add a field, give it a default value that is left out of the encoding.
+//! The sample `every-record-3.txt` has one entry or chunk per line. Existing data directories
+//! contain these bytes, and are read without a conversion.
 
 use std::time::Duration;
 

@@ -81,6 +81,8 @@ fn deleting_and_compacting_makes_as_much_room_as_was_deleted() {
         // This fails for the larger value, whose deletion has already caused a compaction.
         fixture.apply(Action::Compact(revision));
         fixture.run(Action::SetAlarm(false));
+        let strict = Command { has_strict_quota: true, ..put_bytes("c", size).into() };
+        assert_eq!(fixture.clone().apply(strict).outcome, Err(StoreError::Full));
         fixture.run(put_bytes("c", size));
         assert_eq!(fixture.apply(put_bytes("d", 1_000)).outcome, Err(StoreError::Full));
     }
