@@ -1,5 +1,7 @@
 //! Writes and reads backup files. [`raft::bolt`] describes the format.
 
+mod migration;
+
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::mem;
@@ -70,7 +72,8 @@ impl Reader {
             fs::metadata(path)?.is_file(),
             "the path is not a regular file; copy the backup into one"
         );
-        Self::verify(File::open(path)?).map_err(|error| anyhow!("{error}; use another backup"))
+        let file = migration::convert(File::open(path)?)?;
+        Self::verify(file).map_err(|error| anyhow!("{error}; use another backup"))
     }
 
     fn verify(file: File) -> Result<Self> {
@@ -125,10 +128,58 @@ mod tests {
         assert_eq!(error, "the file changed while it was being read");
     }
 
+    /// Each backup was taken from the cluster in a directory sample.
+    #[test]
+    fn backups_of_released_versions_keep_their_keys_and_leases() {
+        for (backup, store) in [
+            ("ensemble-d9e3d8fd.backup", "format-2-d9e3d8fd"),
+            ("etcd-fec8e2cb.backup", "format-3-fec8e2cb"),
+        ] {
+            let samples = Path::new("../tests/samples");
+            let expected = fs::read_to_string(samples.join(store).join("contents.txt")).unwrap();
+            let reader = Reader::open(&samples.join(backup)).unwrap();
+            assert!(expected.starts_with(&format!("revision {},", reader.summary.revision)));
+            let mut all = BackupChunk::default();
+            reader.stream(|chunk| Ok(all.merge(&*chunk.encode_to_vec())?)).unwrap();
+            let leases = all.leases.iter().map(|lease| (lease.id, lease.ttl_ms));
+            assert_eq!(leases.collect::<Vec<_>>(), [(6, 86_400_000), (8, 86_400_000)]);
+            all.keys.sort_by_key(|pair| pair.key.clone());
+            let describe = |pair: &proto::mvccpb::KeyValue| {
+                format!(
+                    "{}={} created {}, modified {}, version {}, lease {}",
+                    pair.key.escape_ascii(),
+                    pair.value.escape_ascii(),
+                    pair.create_revision,
+                    pair.mod_revision,
+                    pair.version,
+                    pair.lease
+                )
+            };
+            let keys: Vec<_> = all.keys.iter().map(describe).collect();
+            assert_eq!(keys, expected.lines().skip(1).collect::<Vec<_>>(), "{backup}");
+        }
+    }
+
+    #[test]
+    fn earlier_format_is_rejected_if_it_is_truncated_or_has_a_flipped_bit() {
+        let bytes = fs::read("../tests/samples/ensemble-d9e3d8fd.backup").unwrap();
+        let file = NamedTempFile::new().unwrap();
+        let is_rejected = |bytes: &[u8]| {
+            fs::write(&file, bytes).unwrap();
+            Reader::open(file.path()).is_err()
+        };
+        assert!(is_rejected(&bytes.repeat(2)));
+        for position in 0..bytes.len() {
+            let mut flipped = bytes.clone();
+            flipped[position] ^= 1 << (position % 8);
+            assert!(is_rejected(&bytes[..position]) && is_rejected(&flipped), "{position}");
+        }
+    }
+
     #[test]
     fn file_in_another_format_is_rejected() {
         let file = NamedTempFile::new().unwrap();
-        fs::write(&file, b"ENSEMBLE-BACKUP\n\x01\0\0\0").unwrap();
+        fs::write(&file, "key=value\n").unwrap();
         let error = Reader::open(file.path()).err().unwrap().to_string();
         assert!(error.starts_with("the file is not a backup"), "{error}");
     }
