@@ -482,6 +482,9 @@ fn assignment(row: &AnyRow) -> Result<Assignment> {
 }
 
 fn parse_spec(json: &str) -> Result<Spec> {
-    serde_json::from_str(json)
-        .map_err(|error| Error::Database(format!("a stored task is corrupt: {error}")))
+    serde_json::from_str(json).map_err(|error| undecodable("task", &error))
+}
+
+fn undecodable(what: &str, error: &serde_json::Error) -> Error {
+    Error::Database(format!("cannot read a stored {what}: {}", chassis::stored::undecodable(error)))
 }

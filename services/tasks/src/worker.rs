@@ -210,7 +210,7 @@ impl Worker {
                 Ok((file, last)) => {
                     self.session_file = Some(file);
                     self.ended_sessions.extend(last);
-                    self.open_spool(&path);
+                    self.open_spool(&path)?;
                     self.write_session();
                 }
                 Err(error) => {

@@ -394,8 +394,7 @@ fn task(row: &AnyRow) -> Result<Task> {
 /// Reads a row with the columns `definition, next_at, last`.
 pub(super) fn schedule(row: &AnyRow) -> Result<Schedule> {
     let schedule = serde_json::from_str::<Schedule>(&row.get::<String, _>("definition"));
-    let schedule = schedule
-        .map_err(|error| Error::Database(format!("a stored schedule is corrupt: {error}")))?;
+    let schedule = schedule.map_err(|error| super::undecodable("schedule", &error))?;
     let last = Some(row.get("last")).filter(|&last| last != 0);
     Ok(Schedule { next_at: timestamp(row.get("next_at")), last, ..schedule })
 }

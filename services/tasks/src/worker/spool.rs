@@ -10,8 +10,10 @@ use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use chassis::disk::write_durably;
 use chassis::platform::{is_own, no_follow};
+use chassis::stored::undecodable;
 use prost::Message as _;
 use proto::ensemble::tasks::v1 as pb;
 use tokio::sync::watch;
@@ -55,8 +57,7 @@ async fn write_changes(path: PathBuf, mut content: watch::Receiver<pb::WorkReque
     }
 }
 
-/// Returns the sessions and the reports in the file.
-fn read(path: &Path) -> io::Result<(Vec<String>, Vec<Report>)> {
+fn read(path: &Path) -> io::Result<Vec<u8>> {
     // In a shared directory, another user could forge results.
     let mut file = no_follow(File::options().read(true)).open(path)?;
     if !is_own(&file.metadata()?) {
@@ -64,21 +65,30 @@ fn read(path: &Path) -> io::Result<(Vec<String>, Vec<Report>)> {
     }
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
-    let pb::WorkRequest { heartbeat, reports, .. } = pb::WorkRequest::decode(&*bytes)?;
+    Ok(bytes)
+}
+
+/// Returns the sessions and the reports in the file.
+fn decode(bytes: &[u8]) -> anyhow::Result<(Vec<String>, Vec<Report>)> {
+    let request = pb::WorkRequest::decode(bytes).map_err(undecodable)?;
+    let pb::WorkRequest { heartbeat, reports, .. } = request;
     let reports = reports.into_iter().map(wire::read_report).collect::<Result<_, _>>();
-    let reports = reports.map_err(|_| io::Error::other("a report is invalid"))?;
+    let reports = reports.map_err(|_| undecodable("a report is of an unknown kind"))?;
     Ok((heartbeat.unwrap_or_default().ended_sessions, reports))
 }
 
 impl Worker {
-    /// Takes over the results that the last process has left beside its session file.
-    pub(super) fn open_spool(&mut self, session_file: &Path) {
+    /// Takes over the results that the last process has left beside its session file. Fails if it
+    /// can't decode them, because the next result would overwrite them.
+    pub(super) fn open_spool(&mut self, session_file: &Path) -> anyhow::Result<()> {
         if let Some(directory) = session_file.parent() {
             chassis::telemetry::report_disk_space(directory);
         }
         let path = session_file.with_added_extension("results");
         match read(&path) {
-            Ok((sessions, reports)) => {
+            Ok(bytes) => {
+                let (sessions, reports) =
+                    decode(&bytes).with_context(|| format!("cannot read {}", path.display()))?;
                 self.ended_sessions.extend(sessions);
                 self.restored = reports;
             }
@@ -98,6 +108,7 @@ impl Worker {
             // The results may move to the new session, so the file must name it.
             self.write_spool(Some(0));
         }
+        Ok(())
     }
 
     /// Reports the results of the last process, now that a master has said which it still needs.
