@@ -138,6 +138,16 @@ export function parseRecording(content) {
     throw new Error(`The file is not JSON (${error.message}). Choose a file that this page saved.`);
   }
   const file = record(parsed);
+  // Another version may have other fields, so this check comes first.
+  if (typeof file.version === "number" && file.version !== VERSION) {
+    const remedy =
+      file.version > VERSION
+        ? "A newer version of Ensemble saved it, so upgrade Ensemble."
+        : "Open it with the console that saved it.";
+    throw new Error(
+      `The file has version ${file.version}, but this page reads version ${VERSION}. ${remedy}`,
+    );
+  }
   const snapshot = record(file.snapshot);
   const missing = !Array.isArray(snapshot.nodes)
     ? "snapshot.nodes"
@@ -149,12 +159,6 @@ export function parseRecording(content) {
   if (missing !== null) {
     throw new Error(
       `The file is not a saved history: it has no ${missing}. Choose a file that this page saved.`,
-    );
-  }
-  if (file.version !== VERSION) {
-    throw new Error(
-      `The file has version ${number(file.version)}, but this page reads version ${VERSION}. ` +
-        "Open it with the console that saved it.",
     );
   }
   let last = -Infinity;

@@ -14,6 +14,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 use chassis::clock::{Stopwatch, timeout};
 use chassis::disk::{Directory, FileLock, write_durably};
+use chassis::stored;
 use chassis::telemetry::{PeerStatus, Reachability, ServedRequest};
 use chassis::{Events, Flow, NetworkFaults, Shutdown, excerpt, log_limited};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ const DETECTION_INTERVAL: Duration = Duration::from_millis(250);
 /// How many registrations may wait for the disk. Heartbeats wait behind them, so a burst would
 /// otherwise make healthy members fail.
 const REGISTRATIONS_LIMIT: usize = 16;
+/// The format of the file that holds the [`RegistryState`].
+const FORMAT: u32 = stored::FIRST_FORMAT;
 
 /// The durable state of the registry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -109,9 +112,8 @@ impl Registry {
         };
         let state = match &*text {
             "" => RegistryState::default(),
-            text => serde_json::from_str(text).with_context(|| {
-                format!("{} is malformed; delete it and restart all masters", file.display())
-            })?,
+            text => stored::decode_json(text.as_bytes(), FORMAT)
+                .with_context(|| format!("cannot read {}", file.display()))?,
         };
         let storage = Arc::new(Mutex::new(Storage { state, json: text }));
         let changes = watch::Sender::default();
@@ -301,6 +303,25 @@ fn list_active_nodes(state: &RegistryState) -> String {
 mod tests {
     use super::*;
     use crate::Square;
+
+    #[test]
+    fn stored_types_change_only_with_the_format() {
+        testing::samples::Schema::of::<State>().and::<RegistryState>().assert_is_format(FORMAT);
+    }
+
+    #[test]
+    fn released_file_keeps_everything_and_a_newer_one_is_rejected() {
+        let directory = testing::samples::copy("format-1-fec8e2cb");
+        let path = directory.path().to_str().expect("UTF-8");
+        let events = || Events::new("registry");
+        let open = || Registry::open(path, "a", events(), <_>::default(), <_>::default());
+        let file = directory.path().join("registry.json");
+        let read = open().expect("opened").read(serde_json::to_string).expect("JSON");
+        assert_eq!(read, fs::read_to_string(&file).expect("readable"));
+        fs::write(&file, r#"{"format":2}"#).expect("written");
+        let error = format!("{:#}", open().expect_err("it is newer"));
+        assert!(error.contains("a newer version") && !error.contains("delete"), "{error}");
+    }
 
     #[test]
     fn restarted_registry_keeps_its_state() {

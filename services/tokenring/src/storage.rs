@@ -7,9 +7,11 @@ use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
 use chassis::disk::{Directory, FileLock, write_durably};
+use chassis::stored;
 use serde::{Deserialize, Serialize};
-use serde_json::{Deserializer, Value};
 use tokenring_protocol::Record;
+
+const FORMAT: u32 = stored::FIRST_FORMAT;
 
 #[derive(Serialize, Deserialize)]
 struct Contents {
@@ -43,12 +45,12 @@ impl Storage {
                 directory.display()
             )
         })?;
-        let record = match fs::read_to_string(&path) {
-            Ok(text) => parse(&text, machines).map(Some),
+        let record = match fs::read(&path) {
+            Ok(bytes) => parse(&bytes, machines).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.into()),
         };
-        let record = record.with_context(|| path.display().to_string())?;
+        let record = record.with_context(|| format!("cannot use {}", path.display()))?;
         Ok((Self { path, machines: machines.to_owned(), _lock: Arc::new(lock) }, record))
     }
 
@@ -60,17 +62,8 @@ impl Storage {
     }
 }
 
-fn parse(text: &str, machines: &str) -> anyhow::Result<Record> {
-    let contents = serde_json::from_str(text).ok();
-    // Deleting another version's intact file would lose its promise, so don't call that damaged.
-    let starts_with_json = Value::deserialize(&mut Deserializer::from_str(text)).is_ok();
-    ensure!(
-        contents.is_some() || !starts_with_json,
-        "the file has an unknown format; start the version of Ensemble that wrote it"
-    );
-    let Contents { machines: earlier, record } = contents.context(
-        "the file is damaged; delete it, and the node will ask the others for the round",
-    )?;
+fn parse(bytes: &[u8], machines: &str) -> anyhow::Result<Record> {
+    let Contents { machines: earlier, record } = stored::decode_json(bytes, FORMAT)?;
     ensure!(
         earlier == machines,
         "the machines were {earlier} and are now {machines}, so there could be two majorities; \
@@ -87,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn record_survives_and_other_machines_or_a_damaged_file_are_rejected() {
+    fn record_survives_and_other_machines_are_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let open = |name| Storage::open(directory.path(), name, "l1,l2");
         let added = [(NodeId(6), Member { name: "l3".into(), address: "c:1".into() })].into();
@@ -100,16 +93,29 @@ mod tests {
         assert_eq!(open("l2").unwrap().1, None);
         let error = format!("{:#}", Storage::open(directory.path(), "l1", "l1").unwrap_err());
         assert!(error.contains("the machines were l1,l2 and are now l1,"), "{error}");
-        fs::write(directory.path().join("l1.round"), "").unwrap();
-        let error = format!("{:#}", open("l1").unwrap_err());
-        assert!(error.contains("l1.round: the file is damaged"), "{error}");
+    }
+
+    #[test]
+    fn stored_types_change_only_with_the_format() {
+        testing::samples::Schema::of::<Contents>().assert_is_format(FORMAT);
+    }
+
+    #[test]
+    fn released_file_keeps_its_round_and_its_members() {
+        let directory = testing::samples::copy("format-1-fec8e2cb");
+        let machines = "tokenring-1,tokenring-2,tokenring-3";
+        let (_, record) = Storage::open(directory.path(), "tokenring-1", machines).unwrap();
+        let member = Member { name: "tokenring-4".into(), address: "127.0.0.1:734".into() };
+        let added = [(NodeId(8), member)].into();
+        let membership = Membership { version: FencingToken(1_001_000_000_015), added };
+        assert_eq!(record, Some(Record { round: 1, membership }));
     }
 
     #[test]
     fn file_of_another_version_is_rejected_and_not_called_damaged() {
-        for text in [r#"{"records":[]}"#, "{\n  \"records\": []\n}", "7\n", "7\nl1\n"] {
-            let error = parse(text, "l1").unwrap_err();
-            assert!(error.to_string().contains("unknown format"), "{error}");
+        for (text, reason) in [("", "cannot decode it"), (r#"{"format":2}"#, "a newer version")] {
+            let error = parse(text.as_bytes(), "l1").unwrap_err().to_string();
+            assert!(error.contains(reason) && !error.contains("delete"), "{error}");
         }
     }
 }

@@ -199,20 +199,6 @@ async fn ring_that_grows_to_seven_and_shrinks_to_three_tolerates_a_crash() {
     assert!(grown < shrunk && shrunk < returned, "{grown}, {shrunk}, {returned}");
 }
 
-/// `tests/upgrade` has state files in today's format, which every later version must read.
-#[tokio::test]
-async fn fencing_tokens_keep_growing_after_an_upgrade() {
-    const LAST_GRANTED: u64 = 3_001_000_000_001;
-    let mut ring = nodes(3);
-    for file in ["l1.round", "l2.round", "l3.round"] {
-        let stored = format!("{}/tests/upgrade/{file}", env!("CARGO_MANIFEST_DIR"));
-        std::fs::copy(stored, ring.directory().join(file)).expect("copied");
-    }
-    ring.run_all(1..=3);
-    let first = lock_and_unlock(&ring, 1).await;
-    assert!(LAST_GRANTED < first, "{first}");
-}
-
 #[tokio::test]
 async fn second_node_with_the_same_name_stops_and_fails_the_check() {
     let ring = start(2, &[]);

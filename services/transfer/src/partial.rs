@@ -333,6 +333,24 @@ mod tests {
         assert_eq!((count(directory), mode & 0o7777), (1, 0o750), "never setuid");
     }
 
+    /// The sample is an interrupted upload of the numbers from 1 to 30,000.
+    #[test]
+    fn unfinished_file_of_a_released_version_is_resumed_and_written_unchanged() {
+        const PROGRESS: usize = 83_957;
+        let directory = testing::samples::copy("unfinished-fec8e2cb");
+        let source: String = (1..=30_000).map(|number| format!("{number}\n")).collect();
+        let mut upload = partial(directory.path(), "numbers.txt", 1_700_000_000_000_000_000);
+        upload.target.size = source.len() as u64;
+        let released = fs::read(upload.target.resumable_path()).expect("it has the same name");
+        assert_eq!(upload.resume(), PROGRESS as u64);
+        upload.save_progress(PROGRESS as u64).expect("written");
+        assert!(fs::read(upload.target.resumable_path()).expect("readable") == released);
+        let rest = &source.as_bytes()[PROGRESS..];
+        upload.file().expect("open").write_all_at(rest, PROGRESS as u64).expect("written");
+        upload.store().expect("stored");
+        assert!(fs::read_to_string(directory.path().join("numbers.txt")).expect("text") == source);
+    }
+
     #[test]
     fn trim_keeps_the_limits_and_deletes_only_abandoned_hidden_files() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -68,6 +68,9 @@ impl Resize {
 }
 
 impl Size {
+    /// The format of the file that holds a size.
+    pub(crate) const FORMAT: u32 = chassis::stored::FIRST_FORMAT;
+
     /// Returns the size after the system has grown or shrunk to `nodes`.
     pub(crate) fn scaled_to(self, nodes: u32) -> Self {
         Self { nodes, ..self }
@@ -314,5 +317,15 @@ impl<'a> Nodes<'a> {
         let condition = json!({ "condition": "service_started", "required": false });
         let members = (1..=initial).map(|number| (self.name(number), condition.clone()));
         service["depends_on"] = members.collect::<Map<_, _>>().into();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_types_change_only_with_the_format() {
+        testing::samples::Schema::of::<Size>().assert_is_format(Size::FORMAT);
     }
 }

@@ -382,9 +382,8 @@ impl StateDirectory {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let remedy = format!("delete the system's data with `ensemble down {system} --volumes`");
-        let size = serde_json::from_slice(&text);
-        size.map(Some).with_context(|| format!("{} is damaged; {remedy}", path.display()))
+        let size = chassis::stored::decode_json(&text, Size::FORMAT);
+        size.map(Some).with_context(|| format!("cannot read {}", path.display()))
     }
 
     /// Stores the size durably, because the nodes need it to use their data.

@@ -29,3 +29,4 @@ mod tasks;
 mod tokenring;
 mod traces;
 mod transfer;
+mod upgrade;

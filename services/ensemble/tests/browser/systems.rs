@@ -52,6 +52,9 @@ pub(crate) fn smoke_test(page: &mut Page) {
             page.expect(&format!("#{system}-picture [data-node]"));
             page.wait_until_empty(&format!("{view} draws {system} legibly"), MISDRAWN);
         }
+        if system == "raft" {
+            open_released_recording(page);
+        }
         page.visit("traces");
         page.expect("#trace-list a");
         page.visit("guarantees");
@@ -61,6 +64,29 @@ pub(crate) fn smoke_test(page: &mut Page) {
         page.expect(&format!("[data-start={system}]"));
         page.assert_no_errors();
     }
+}
+
+/// The recording has three Raft nodes, a put, and the leader's death.
+fn open_released_recording(page: &Page) {
+    let sample = "../console/tests/samples/recording-3-fec8e2cb.json";
+    page.visit("raft");
+    page.upload("#open-file", &std::fs::canonicalize(sample).expect("it exists"));
+    page.expect_text("#connection", "File recording-3");
+    let seek_end = "const scrubber = document.getElementById('scrubber');
+                    scrubber.value = scrubber.max;
+                    scrubber.dispatchEvent(new Event('input'));";
+    page.run(seek_end, &[]);
+    for event in ["raft put greeting hello", "is killed by a user", "became leader in term 2"] {
+        page.expect_text(".screen .events", event);
+    }
+    page.expect_text("#drawing", "greeting=hello");
+    assert_eq!(page.count("#drawing svg [data-node]"), 3);
+    let newer = page.downloads().join("newer.json");
+    std::fs::write(&newer, r#"{"version":4}"#).expect("written");
+    page.upload("#open-file", &newer);
+    page.expect_text("#history-error", "A newer version of Ensemble saved it");
+    page.click("#go-live");
+    page.expect_text("#connection", "Live");
 }
 
 pub(crate) fn test(page: &mut Page, system: &str) {
