@@ -1,12 +1,14 @@
 //! Checks what keeps the workspace readable and its systems apart: the length of functions, files
 //! and lines, module names, what each part of a system may do, and who may use which package.
-//! It also checks the chassis's layers, what keeps the build short, the links in documents, and the
-//! lists of systems. Cargo rules out cycles between packages; rustfmt and clippy check the rest.
+//! It also checks the chassis's layers, what keeps the build short, the links in documents, the
+//! lists of systems, and the samples of stored data. Cargo rules out cycles between packages;
+//! rustfmt and clippy check the rest.
 
 mod build;
 mod links;
 mod lists;
 mod packages;
+mod samples;
 
 use std::fs;
 use std::path::{Path, PathBuf};
