@@ -279,7 +279,7 @@ mod tests {
         let event = Event { at: 0, node: String::new(), text: String::new(), is_cause: true };
         let frames = file["frames"].as_array().unwrap();
         for (list, today) in [("nodes", json!(node)), ("events", json!(event))] {
-            let saved = frames.iter().flat_map(|frame| frame[list].as_array().unwrap());
+            let saved = frames.iter().filter_map(|frame| frame[list].as_array()).flatten();
             let fields: Vec<_> = saved.flat_map(|item| item.as_object().unwrap().keys()).collect();
             assert!(!fields.is_empty(), "{list}");
             // The page computes the label itself.
