@@ -1,6 +1,8 @@
 //! Stores a node's durable state as JSON: its last round, the initial members and any added
 //! members.
 
+mod migration;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -45,12 +47,14 @@ impl Storage {
                 directory.display()
             )
         })?;
-        let record = match fs::read(&path) {
-            Ok(bytes) => parse(&bytes, machines).map(Some),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.into()),
+        let record = match read(&path, machines)? {
+            Some(contents) => Some(check_machines(contents, machines)?),
+            None => {
+                let renamed = migration::renamed_file(directory, name);
+                let earlier = renamed.map_or(Ok(None), |path| read(&path, machines))?;
+                earlier.map(|earlier| Record { round: earlier.record.round, ..Record::default() })
+            }
         };
-        let record = record.with_context(|| format!("cannot use {}", path.display()))?;
         Ok((Self { path, machines: machines.to_owned(), _lock: Arc::new(lock) }, record))
     }
 
@@ -62,8 +66,18 @@ impl Storage {
     }
 }
 
-fn parse(bytes: &[u8], machines: &str) -> anyhow::Result<Record> {
-    let Contents { machines: earlier, record } = stored::decode_json(bytes, FORMAT)?;
+fn read(path: &Path, machines: &str) -> anyhow::Result<Option<Contents>> {
+    let failed = || format!("cannot read {}", path.display());
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.with_context(failed)?,
+    };
+    let earlier = migration::decode_lines(&bytes, machines);
+    earlier.map_or_else(|| stored::decode_json(&bytes, FORMAT), Ok).map(Some).with_context(failed)
+}
+
+fn check_machines(contents: Contents, machines: &str) -> anyhow::Result<Record> {
+    let Contents { machines: earlier, record } = contents;
     ensure!(
         earlier == machines,
         "the machines were {earlier} and are now {machines}, so there could be two majorities; \
@@ -112,9 +126,23 @@ mod tests {
     }
 
     #[test]
+    fn round_is_kept_under_the_earlier_name_and_the_new_one_until_a_later_write() {
+        for sample in ["renamed-6cc67990", "renamed-d9e3d8fd"] {
+            let directory = testing::samples::copy(sample);
+            let open = |name| Storage::open(directory.path(), name, "l1,l2,l3,l4,l5").unwrap();
+            let round = |name| open(name).1.map(|record| record.round);
+            assert_eq!(["l1", "tokenring-1", "tokenring-2"].map(round), [Some(2), Some(2), None]);
+            open("tokenring-1").0.write(Record { round: 3, ..Record::default() }).unwrap();
+            assert_eq!(round("tokenring-1"), Some(3));
+        }
+    }
+
+    #[test]
     fn file_of_another_version_is_rejected_and_not_called_damaged() {
         for (text, reason) in [("", "cannot decode it"), (r#"{"format":2}"#, "a newer version")] {
-            let error = parse(text.as_bytes(), "l1").unwrap_err().to_string();
+            let directory = tempfile::tempdir().unwrap();
+            fs::write(directory.path().join("l1.round"), text).unwrap();
+            let error = format!("{:#}", Storage::open(directory.path(), "l1", "l1").unwrap_err());
             assert!(error.contains(reason) && !error.contains("delete"), "{error}");
         }
     }
