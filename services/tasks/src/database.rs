@@ -19,7 +19,7 @@ use self::state::{
     IS_UNFINISHED, LOST, READY, RUNNING, WAITING,
 };
 
-/// The version of [`SCHEMA`], and of the JSON in its columns. Each one needs a step in [`migration`].
+/// The version of [`SCHEMA`], and of the JSON in its columns. A new one needs a [`migration`].
 const VERSION: u32 = 5;
 
 /// The statements that create the tables. `<id>` and `<bytes>` stand for types that the two
@@ -395,10 +395,12 @@ mod tests {
             attach.execute(&mut migrated).await.unwrap();
             // Version 4 replaced one kind of dependency, which `awaits` and `pending` described.
             let comparisons = "
-                SELECT printf('SELECT ''%s'' FROM (SELECT %s FROM old.%s EXCEPT SELECT %s FROM main.%s)',
+                SELECT printf(
+                    'SELECT ''%s'' FROM (SELECT %s FROM old.%s EXCEPT SELECT %s FROM main.%s)',
                     t.name, group_concat(c.name), t.name, group_concat(c.name), t.name)
                 FROM old.sqlite_schema AS t, pragma_table_info(t.name, 'old') AS c
-                WHERE t.name NOT IN ('version', 'awaits') AND c.name NOT IN ('pending', 'heartbeats')
+                WHERE t.name NOT IN ('version', 'awaits')
+                    AND c.name NOT IN ('pending', 'heartbeats')
                 GROUP BY t.name";
             let comparisons = texts(&mut migrated, comparisons).await;
             assert!(comparisons.len() >= 8, "{comparisons:?}");

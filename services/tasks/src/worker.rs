@@ -208,6 +208,8 @@ impl Worker {
         if let Some(path) = self.config.session_file.clone() {
             match SessionFile::open(&path).await {
                 Ok((file, last)) => {
+                    let checked = last.as_deref().map_or(Ok(()), session_file::check);
+                    checked.with_context(|| format!("cannot read {}", path.display()))?;
                     self.session_file = Some(file);
                     self.ended_sessions.extend(last);
                     self.open_spool(&path)?;

@@ -496,7 +496,11 @@ impl StateDirectory {
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
         let state = serde_json::from_slice(&text);
-        Ok(Some(state.with_context(|| format!("cannot parse {}", path.display()))?))
+        let failed = || {
+            let remedy = "if another version started this cluster, stop it with `ensemble down`";
+            format!("cannot parse {}; {remedy}", path.display())
+        };
+        Ok(Some(state.with_context(failed)?))
     }
 
     /// Returns the state that the running supervisor last saved. That is enough to find services,

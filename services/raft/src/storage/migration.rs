@@ -118,8 +118,8 @@ fn stage(directory: &Directory, origin: Origin, converted: Converted) -> anyhow:
     records.try_for_each(|record| writer.write_records(vec![record]))
 }
 
-/// Whether a directory of format 3 is from before the watermark. Every version that records founders
-/// also writes a watermark, so there its absence is damage.
+/// Whether a directory of format 3 is from before the watermark. Every version that records
+/// founders also writes a watermark, so there its absence is damage.
 fn predates_watermark(directory: &Directory, meta: &Meta) -> bool {
     meta.founders.is_empty() && !directory.path.join("watermark").exists()
 }

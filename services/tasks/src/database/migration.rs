@@ -28,7 +28,7 @@ INSERT INTO drains SELECT DISTINCT name FROM workers WHERE is_draining = 1;
 ";
 
 /// A scheduled task no longer awaits the previous run, because it now waits for its turn. A master
-/// of version 3 would end leases too early, so renaming `heartbeats` makes one that still runs fail.
+/// of version 3 would end leases too early, so renaming `heartbeats` makes a running one fail.
 const TO_4: &str = formatcp!(
     "
 ALTER TABLE workers RENAME COLUMN heartbeats TO renewals;

@@ -49,3 +49,10 @@ impl SessionFile {
         self.0.write_all_at(session.as_bytes(), 0)
     }
 }
+
+/// Rejects a file that holds something other than a session id, so that it isn't overwritten. The
+/// file is never synced, so a power cut may have left zeros in it.
+pub(super) fn check(session: &str) -> anyhow::Result<()> {
+    let is_id = session.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == 0);
+    is_id.then_some(()).ok_or_else(|| chassis::stored::undecodable("it holds no session id"))
+}

@@ -112,5 +112,8 @@ async fn database_and_results_of_a_newer_version_are_rejected_and_left_untouched
     let log = cluster.workers.take(0).expect_failure(DEADLINE).await;
     assert!(log.contains("first.session.results") && log.contains("cannot decode it"), "{log}");
     assert!(contents() == before);
+    fs::write(&session, "another format").unwrap();
+    let log = cluster.workers.spawn(0, &[]).expect_failure(DEADLINE).await;
+    assert!(log.contains("it holds no session id"), "{log}");
     assert!(fs::read(format!("{database}-wal")).unwrap_or_default().is_empty());
 }

@@ -140,8 +140,8 @@ fn convert_session(Session { id, used_ms, discarded, responses }: Session) -> st
     store::Session { id: SessionId(id), used: Time(used_ms), discarded, responses }
 }
 
-/// Declares protobuf messages, with each field's `#[prost]` attribute in brackets. A field without a
-/// tag has the number of its position.
+/// Declares protobuf messages, with each field's `#[prost]` attribute in brackets. A field without
+/// a tag has the number of its position.
 macro_rules! messages {
     ($($name:ident { $($field:ident: $type:ty = [$($attribute:tt)+]),+ $(,)? })+) => {$(
         #[derive(Message)]

@@ -5,8 +5,8 @@
 //! frame = kind (u8), length (u32), payload, crc (u32)
 //! ```
 //!
-//! Numbers are little-endian. A chunk frame holds a `BackupChunk`, and the end frame begins with the
-//! revision. Each CRC-32C covers all frames so far, without their CRCs.
+//! Numbers are little-endian. A chunk frame holds a `BackupChunk`, and the end frame begins with
+//! the revision. Each CRC-32C covers all frames so far, without their CRCs.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
