@@ -486,6 +486,7 @@ impl Links {
         let Identity { system, version, cluster, me, uniqueness, .. } = &self.0.identity;
         let is_responsive = |link: &&PeerLink| link.is_responsive(self.0.monitor.now());
         let responsive_peers = self.links().values().filter(is_responsive).count() as u64;
+        let answered = self.links().values().filter_map(|link| link.answered_ping).max();
         let broken_streams = self.links().get(&to).map_or(0, |link| link.broken_streams);
         pb::Handshake {
             system: (*system).to_owned(),
@@ -504,6 +505,7 @@ impl Links {
             details: self.0.hooks.details(to),
             identity: uniqueness.as_ref().map(|uniqueness| uniqueness.identity),
             responsive_peers,
+            answered_unix_us: answered.map_or(0, |at| self.0.started_unix_us + micros(at)),
             started_unix_us: self.0.started_unix_us,
             ..pb::Handshake::default()
         }
@@ -669,7 +671,7 @@ impl PeerService for Links {
         if remote.is_for_signals {
             return respond(Box::pin(self.accept_signals(&remote, incoming)?));
         }
-        let stream = StreamId { number: remote.link, opened_by: from };
+        let stream = StreamId::new(remote.link, from);
         let peer = Peer { id: from, name: remote.name.clone(), address: remote.address.clone() };
         self.check_unique(&peer, &remote).await.inspect_err(log_rejection)?;
         self.check_names(&peer).inspect_err(log_rejection)?;

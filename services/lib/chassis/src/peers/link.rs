@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::Peer;
 use super::handshake::PROBE_TIMEOUT;
 use super::liveness::Liveness;
+use crate::base::random::seed;
 use crate::client::Backoff;
 use crate::peers::queue::{Outgoing, Queue};
 use crate::telemetry::traffic::Counter;
@@ -29,10 +30,17 @@ const REJECTED_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StreamId {
     pub(super) number: u64,
-    pub(super) opened_by: NodeId,
+    opened_by: NodeId,
+    /// A peer's new process counts from 1 again. Without this, the end of its old process's stream
+    /// could close the new one.
+    nonce: u64,
 }
 
 impl StreamId {
+    pub(super) fn new(number: u64, opened_by: NodeId) -> Self {
+        Self { number, opened_by, nonce: seed() }
+    }
+
     fn rank(self) -> (u64, Reverse<NodeId>) {
         (self.number, Reverse(self.opened_by))
     }
@@ -100,7 +108,7 @@ pub(super) struct PeerLink {
 impl PeerLink {
     pub(super) fn new(peer: Peer, sent: Counter) -> Self {
         Self {
-            stream: StreamId { number: 0, opened_by: peer.id },
+            stream: StreamId::new(0, peer.id),
             peer,
             used: Arc::default(),
             last_push: Instant::now(),
@@ -178,7 +186,7 @@ impl PeerLink {
             return None;
         }
         self.state = State::Handshake;
-        self.stream = StreamId { number: self.stream.number + 1, opened_by: me };
+        self.stream = StreamId::new(self.stream.number + 1, me);
         Some(self.stream)
     }
 

@@ -248,6 +248,37 @@ async fn node_returns_at_a_new_address_while_its_old_link_is_silent() {
     assert_eq!(moved.next().await, Event::Message(1, 2));
 }
 
+#[test]
+fn end_of_an_old_process_stream_does_not_close_its_successors() {
+    let sent = Chassis::for_test().traffic.to("l2");
+    let mut link = PeerLink::new(peer(2, "old:1"), sent);
+    let [old, moved] = [(); 2].map(|()| StreamId::new(1, NodeId(2)));
+    assert!(link.accept(old, 7).is_some() && link.accept(moved, 8).is_some());
+    assert!(!link.end(old, true) && link.is_open());
+    assert!(link.end(moved, true) && !link.is_open());
+}
+
+#[test]
+fn twin_that_was_answered_last_continues_whichever_is_older() {
+    let twin = |started_unix_us: u64, responsive_peers, answered_unix_us| pb::Handshake {
+        address: started_unix_us.to_string(),
+        started_unix_us,
+        responsive_peers,
+        answered_unix_us,
+        ..<_>::default()
+    };
+    for (winner, loser) in [
+        // A moved node, and the process that has woken up.
+        (twin(50, 0, 60), twin(10, 0, 40)),
+        // A node whose peers are down, and a fresh copy.
+        (twin(10, 0, 40), twin(50, 0, 0)),
+        (twin(10, 1, 60), twin(50, 1, 61)),
+        (twin(50, 2, 60), twin(10, 1, 61)),
+    ] {
+        assert!(twins::outranks(&winner, &loser) && !twins::outranks(&loser, &winner));
+    }
+}
+
 #[tokio::test]
 async fn warning_stops_a_node_unless_it_is_late_or_the_twin_disproves_it() {
     let start = |id, identity_on_disk| {

@@ -36,9 +36,14 @@ impl Uniqueness {
 }
 
 /// Whether `one` should continue rather than its twin. A copy that has just started or woken up
-/// reaches fewer peers. If both claim one address, `other` is the one that responds there.
+/// reaches fewer peers. If neither reaches any, only the one that was answered last can have made
+/// the latest promises. If both claim one address, `other` is the one that responds there.
 pub(super) fn outranks(one: &pb::Handshake, other: &pb::Handshake) -> bool {
-    let rank = |twin: &pb::Handshake| (twin.responsive_peers, Reverse(twin.started_unix_us));
+    let rank = |twin: &pb::Handshake| {
+        // While peers answer, this time keeps changing, so two comparisons could disagree.
+        let answered = if twin.responsive_peers == 0 { twin.answered_unix_us } else { 0 };
+        (twin.responsive_peers, answered, Reverse(twin.started_unix_us))
+    };
     one.address != other.address && rank(other) < rank(one)
 }
 
