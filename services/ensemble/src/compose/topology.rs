@@ -30,24 +30,9 @@ const EMBEDDED_NAME: &str = "the built-in topology";
 const CONSOLE_NODES: &str = "CONSOLE_NODES";
 /// The variable with the default profiles.
 const PROFILES: &str = "COMPOSE_PROFILES";
-/// Variables that child processes inherit. Case-insensitive, because Windows has `Path`.
-const INHERITED_VARIABLES: [&str; 12] = [
-    "HOME",
-    "PATH",
-    "RUST_BACKTRACE",
-    "TMPDIR",
-    "TZ",
-    // Without these, no Windows process can open a socket or a temporary file.
-    "SYSTEMROOT",
-    "TEMP",
-    "TMP",
-    "USERPROFILE",
-    // The Windows shell finds programs with these.
-    "COMSPEC",
-    "PATHEXT",
-    // The `host.name` in telemetry on Windows.
-    "COMPUTERNAME",
-];
+/// What child processes inherit besides [`shim::INHERITED`], which a worker passes on to its tasks.
+/// Telemetry on Windows takes `host.name` from `COMPUTERNAME`.
+const INHERITED_VARIABLES: [&str; 4] = ["COMPUTERNAME", "HOME", "RUST_BACKTRACE", "TZ"];
 
 #[derive(Clone)]
 pub(crate) struct Topology {
@@ -537,8 +522,9 @@ impl Topology {
         selection: &Selection,
     ) -> BTreeMap<String, String> {
         let is_inherited = |variable: &&str| {
-            INHERITED_VARIABLES.iter().any(|name| name.eq_ignore_ascii_case(variable))
-                || variable.starts_with("OTEL_")
+            let mut names = INHERITED_VARIABLES.iter().chain(shim::INHERITED);
+            // Windows has `Path`.
+            names.any(|name| name.eq_ignore_ascii_case(variable)) || variable.starts_with("OTEL_")
         };
         let mut environment: BTreeMap<String, String> = self
             .caller

@@ -94,3 +94,52 @@ fn task_runs_within_a_memory_limit_until_its_client_is_gone() {
         run.wait().expect("it ends");
     }
 }
+
+#[test]
+fn task_gets_the_users_locale_and_no_other_variable() {
+    let mut sandbox = Sandbox::new();
+    sandbox.set("LANG", "C.UTF-8");
+    sandbox.set("PASSWORD", "secret");
+    sandbox.up(&["tasks", "--nodes", "1"]);
+    assert_eq!(sandbox.succeed(&["tasks", "run", "--", "echo $LANG/$PASSWORD"]), "C.UTF-8/\n");
+}
+
+#[test]
+fn crontab_needs_a_time_zone_unless_the_machines_has_a_name_or_is_utc() {
+    let mut sandbox = Sandbox::running(&["tasks", "--nodes", "1"]);
+    sandbox.write("crontab", "0 3 * * * /bin/true\n");
+    let import = ["tasks", "schedule", "import", "crontab", "--prune"];
+    sandbox.set("TZ", "CET-1CEST,M3.5.0,M10.5.0/3");
+    sandbox.fail_with(&import, 1, "--time-zone");
+    for (zone, stored) in [("UTC0", "UTC"), ("Europe/Berlin", "Europe/Berlin")] {
+        sandbox.set("TZ", zone);
+        sandbox.succeed(&import);
+        assert_eq!(sandbox.json(&["tasks", "schedule", "list", "--json"])["time_zone"], stored);
+    }
+}
+
+#[test]
+fn list_that_is_cut_short_says_how_to_see_the_rest() {
+    let sandbox = Sandbox::running(&["tasks", "--nodes", "1"]);
+    sandbox.succeed(&[
+        "tasks",
+        "schedule",
+        "add",
+        "job",
+        "@yearly",
+        "--overlap=queue",
+        "--",
+        "true",
+    ]);
+    for _ in 0..3 {
+        sandbox.succeed(&["tasks", "schedule", "run", "job"]);
+    }
+    for (list, remedy) in [("list", "--before 2"), ("schedule show job", "--limit")] {
+        let notice = |limit| {
+            let line = format!("tasks {list} --limit {limit}");
+            String::from_utf8(sandbox.run(&crate::sandbox::words(&line)).stderr).expect("text")
+        };
+        assert!(notice(2).contains(remedy), "{}", notice(2));
+        assert_eq!(notice(3), "");
+    }
+}
