@@ -166,6 +166,8 @@ async fn minority_is_alive_but_not_ready_and_grants_nothing() {
     let short = LockOptions { wait: Duration::from_secs(3), ..options() };
     let rejected = client(&ring, 1).lock(&short).await;
     assert!(matches!(rejected, Err(LockError::NoMajority)), "{rejected:?}");
+    // A script must not mistake the outage for a lock that another client has.
+    new_shell(&ring).fail("lock --try --hold 0", 1).await;
 }
 
 #[tokio::test]

@@ -118,7 +118,9 @@ async fn check_lists_the_ids_whose_majority_was_forgotten() {
         Some(failure) => Err(anyhow!("{failure:?}")),
     })
     .await;
-    let lines = ring.shell().succeed("check --within 60").await.json;
+    let output = ring.shell().run("check --within 60").await;
+    let lines = output.json;
+    assert_eq!(output.failure.map(|failure| failure.code), Some(3), "{lines:?}");
     assert!(lines[0]["lost_writes"]["to"].is_number(), "{lines:?}");
 }
 

@@ -35,7 +35,8 @@ const NOT_STARTED: &str = "the ring has no token yet; create it with `ensemble t
   ensemble tokenring lock --try -- rsync --archive data backup:
   ensemble tokenring --timeout 60 lock -- sh -c 'echo fencing token $ENSEMBLE_FENCE'
 
-Exit codes: 0 done; 1 failed; 2 wrong usage; 3 no lock; otherwise the command's own"
+Exit codes: 0 done; 1 failed, for example without a majority; 2 wrong usage; 3 another client has
+the lock, or it was lost; otherwise the command's own"
 )]
 enum TokenRing {
     Lock(Lock),
@@ -139,9 +140,11 @@ impl Lock {
         };
         let guard = locked.map_err(|error| match error {
             LockError::Failed(error) => error.into(),
-            LockError::Taken | LockError::TimedOut => Failure::from(error).code(NOT_LOCKED),
-            LockError::NoMajority => {
-                Failure::from(error).remedy("see `ensemble tokenring status`").code(NOT_LOCKED)
+            LockError::Taken => Failure::from(error).code(NOT_LOCKED),
+            // With --try, a working ring answers at once.
+            LockError::TimedOut if !options.is_try => Failure::from(error).code(NOT_LOCKED),
+            LockError::TimedOut | LockError::NoMajority => {
+                Failure::from(error).remedy("see `ensemble tokenring status`")
             }
         })?;
         if !self.command.is_empty() {

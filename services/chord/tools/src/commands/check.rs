@@ -47,8 +47,8 @@ impl Arguments {
                 .as_ref()
                 .is_ok_and(|(_, guarantees, doubts)| has_passed(guarantees, doubts));
             if is_done || deadline <= Instant::now() + POLL_INTERVAL {
-                let (snapshot, guarantees, doubts) = checked?;
-                report_losses(&snapshot, context).await;
+                let (snapshot, mut guarantees, doubts) = checked?;
+                guarantees.extend(report_losses(&snapshot, context).await);
                 report_absences(&snapshot, context).await;
                 return command::report(context.session, &guarantees, &doubts).await;
             }
@@ -146,10 +146,11 @@ fn has_passed(guarantees: &[Guarantee], doubts: &[String]) -> bool {
     doubts.is_empty() && guarantees.iter().all(|guarantee| guarantee.passed == Some(true))
 }
 
-/// Reports the intervals that may have lost writes because an operator forgot their nodes. The
-/// check can still pass, because the operator has accepted that loss and the ring is intact.
-async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
+/// Reports the intervals that may have lost writes because an operator forgot their nodes, and
+/// returns the violated guarantee if there are any. Waiting can't repair it, so it comes last.
+async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) -> Option<Guarantee> {
     let session = context.session;
+    let mut evidence = Vec::new();
     for (address, state) in snapshot.states() {
         let view = watch::view(session.connector().clone(), address.to_owned(), session.deadline());
         let Ok(Ok(view)) = view.await.map(serde_json::from_value::<View>) else { continue };
@@ -158,8 +159,13 @@ async fn report_losses(snapshot: &RingSnapshot, context: &Context<'_>) {
             let loss = format!("writes to ids ({after}, {to}] may have been lost");
             let text = format!("{name} was told to forget a majority, so {loss}");
             session.respond(text, json!({ "lost_writes": { "after": after, "to": to } })).await;
+            evidence.push(format!("{name} has taken over the ids ({after}, {to}]"));
         }
     }
+    let has_losses = !evidence.is_empty();
+    let mut verdict = Verdict::new("chord/no-losses", "No node has taken over without a majority");
+    verdict.check(watch::now(), evidence);
+    has_losses.then(|| verdict.guarantee())
 }
 
 /// Reports the nodes that have stepped aside. The ring is intact without them.
