@@ -139,6 +139,7 @@ impl Run for Gossip {
             }
             Action::List { prefix, limit } => {
                 let mut entries = client.list(&prefix).await?;
+                let count = entries.len();
                 entries.truncate(limit.unwrap_or(usize::MAX));
                 let mut table = Table::new(["KEY", "VALUE", "SET BY"]);
                 for entry in &entries {
@@ -148,6 +149,9 @@ impl Run for Gossip {
                 }
                 let all = entries.iter().map(rumor_json).collect::<Vec<_>>();
                 session.respond(table, all).await;
+                if entries.len() < count {
+                    session.progress("there are more keys; raise --limit to see them").await;
+                }
             }
             Action::Check(check) => check.run(session, &PANEL, probe(&client, session)).await?,
         }

@@ -368,6 +368,9 @@ async fn list(
             items = Vec::new();
             bytes = 0;
         }
+        if page.more && remaining == 0 {
+            session.progress("there are more keys; raise --limit, or continue with --after").await;
+        }
         let Some(next) = next else { return Ok(()) };
         request.key = next;
     }
