@@ -211,7 +211,7 @@ impl Database {
         };
         let options: AnyConnectOptions =
             url.parse().context("expected a file path or a postgres:// URL")?;
-        let options = options.disable_statement_logging();
+        let options = interpret_as_libpq(options).disable_statement_logging();
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
         let reader = reader.after_connect(move |connection, _| {
             Box::pin(async move {
@@ -234,7 +234,12 @@ impl Database {
                 Err(error) => return Err(error).context("cannot connect"),
             }
         };
-        prepare_schema(&mut connection, is_shared).await?;
+        prepare_schema(&mut connection, &database).await.map_err(explain_pooler)?;
+        if is_shared {
+            // Behind such a pooler, the second client's first statement is the one that fails.
+            let second = sqlx::query("SELECT 1").execute(&database.reader).await;
+            second.context("cannot connect").map_err(explain_pooler)?;
+        }
         // If the last process saw a sync fail, part of the write-ahead log exists only in the page
         // cache, and a reboot would discard every transaction after it. So we start a new log. A
         // full disk can prevent that, but should not keep the master from serving reads.
@@ -245,19 +250,26 @@ impl Database {
         Ok(database)
     }
 
+    /// The statements that begin a transaction for writing.
+    pub(crate) fn begin(&self) -> AssertSqlSafe<String> {
+        if !self.is_shared {
+            return AssertSqlSafe("BEGIN IMMEDIATE".to_owned());
+        }
+        let ms = self.idle_timeout.as_millis();
+        // After waiting for a lock, a statement must see what the lock's holder wrote, whatever the
+        // database's default isolation is. A plan that scans a small table would stay in use as the
+        // table grows. The settings are local, because a pooler lends the connection to others.
+        AssertSqlSafe(format!(
+            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off;
+             SET LOCAL jit = off; SET LOCAL idle_in_transaction_session_timeout = {ms};"
+        ))
+    }
+
     /// Opens a connection for writing.
     pub(crate) async fn connect(&self) -> sqlx::Result<AnyConnection> {
         let connecting = async {
             let mut connection = AnyConnection::connect_with(&self.options).await?;
-            if self.is_shared {
-                let ms = self.idle_timeout.as_millis();
-                // Otherwise, a query plan made for small tables would stay in use as they grow.
-                let settings = format!(
-                    "SET idle_in_transaction_session_timeout = {ms}; SET enable_seqscan = off;
-                     SET jit = off;"
-                );
-                sqlx::raw_sql(AssertSqlSafe(settings)).execute(&mut connection).await?;
-            } else {
+            if !self.is_shared {
                 // Without fullfsync, macOS leaves a transaction in the disk's cache.
                 let durable =
                     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON;";
@@ -269,6 +281,39 @@ impl Database {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         connected.unwrap_or(Err(sqlx::Error::PoolTimedOut))
     }
+}
+
+/// Makes sqlx treat a URL's TLS parameters as `psql` does.
+fn interpret_as_libpq(mut options: AnyConnectOptions) -> AnyConnectOptions {
+    let url = &mut options.database_url;
+    let pairs: Vec<_> = url.query_pairs().into_owned().collect();
+    let has_root = pairs.iter().any(|(name, _)| name == "sslrootcert");
+    url.set_query(None);
+    for (name, value) in &pairs {
+        let value = match (&**name, &**value) {
+            // sqlx can't use an encrypted key, and logs the values of parameters that it ignores.
+            ("sslpassword", _) => continue,
+            ("sslmode", "require") if has_root => "verify-ca",
+            (_, value) => value,
+        };
+        url.query_pairs_mut().append_pair(name, value);
+    }
+    options
+}
+
+/// Names the cause if a prepared statement already exists (42P05) or has vanished (26000).
+fn explain_pooler(error: anyhow::Error) -> anyhow::Error {
+    let code = error
+        .downcast_ref()
+        .and_then(sqlx::Error::as_database_error)
+        .and_then(|cause| cause.code());
+    if !matches!(code.as_deref(), Some("42P05" | "26000")) {
+        return error;
+    }
+    error.context(
+        "a connection pooler is mixing up prepared statements; use the database's direct address, \
+         session pooling, or PgBouncer 1.21 or later with max_prepared_statements",
+    )
 }
 
 /// Creates the database file and its directory, and acquires the lock file beside it.
@@ -302,7 +347,7 @@ async fn lock_file(path: &Path) -> anyhow::Result<FileLock> {
 }
 
 /// Creates the tables in an empty database, migrates an earlier version, and rejects a later one.
-async fn prepare_schema(connection: &mut AnyConnection, is_shared: bool) -> anyhow::Result<()> {
+async fn prepare_schema(connection: &mut AnyConnection, database: &Database) -> anyhow::Result<()> {
     let create =
         "CREATE TABLE IF NOT EXISTS version (id BIGINT PRIMARY KEY, number BIGINT NOT NULL);
                   INSERT INTO version VALUES (1, 0) ON CONFLICT DO NOTHING;";
@@ -311,7 +356,7 @@ async fn prepare_schema(connection: &mut AnyConnection, is_shared: bool) -> anyh
         tokio::time::sleep(RETRY_INTERVAL).await;
         sqlx::raw_sql(create).execute(&mut *connection).await.context("creating its tables")?;
     }
-    let mut transaction = connection.begin().await?;
+    let mut transaction = connection.begin_with(database.begin()).await?;
     // Another master that starts now waits for this row.
     let version = "UPDATE version SET number = number RETURNING number";
     let version: i64 = sqlx::query(version).fetch_one(&mut *transaction).await?.get("number");
@@ -325,7 +370,7 @@ async fn prepare_schema(connection: &mut AnyConnection, is_shared: bool) -> anyh
             (migration::STEPS[version as usize - 1..].concat(), "migrating its tables")
         }
     };
-    let (id, bytes, json_each) = if is_shared {
+    let (id, bytes, json_each) = if database.is_shared {
         ("BIGINT GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY", "BYTEA", JSON_EACH)
     } else {
         // Without AUTOINCREMENT the id of a deleted task could be reused.
@@ -362,6 +407,18 @@ mod tests {
             FROM sqlite_schema AS t, pragma_table_info(t.name) AS c
             UNION SELECT sql FROM sqlite_schema WHERE type = 'index' AND sql IS NOT NULL";
         texts(connection, query).await
+    }
+
+    #[test]
+    fn root_certificate_is_verified_and_the_key_password_is_dropped() {
+        for (given, used) in [
+            ("sslmode=require&sslrootcert=ca", "sslmode=verify-ca&sslrootcert=ca"),
+            ("sslmode=verify-full&sslrootcert=ca", "sslmode=verify-full&sslrootcert=ca"),
+            ("sslpassword=secret&sslmode=require", "sslmode=require"),
+        ] {
+            let options = format!("postgres://host/tasks?{given}").parse().unwrap();
+            assert_eq!(interpret_as_libpq(options).database_url.query(), Some(used));
+        }
     }
 
     #[test]

@@ -469,7 +469,7 @@ impl Writer {
         let mut sessions = self.sessions.clone();
         let is_shared = self.database.is_shared;
         let started = Instant::now();
-        let begin = if is_shared { "BEGIN" } else { "BEGIN IMMEDIATE" };
+        let begin = self.database.begin();
         self.is_committing = false;
         self.connect().await?;
         let connection = self.connection.as_mut().expect("it has just been made");

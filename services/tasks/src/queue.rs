@@ -19,6 +19,7 @@
 mod attempts;
 mod cancel;
 mod filter;
+mod lost;
 mod pool;
 mod reader;
 mod results;

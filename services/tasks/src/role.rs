@@ -271,11 +271,10 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         anyhow::Ok((name.trim().to_owned(), value.trim().to_owned()))
     });
     let is_default = settings.address.is_none() && chassis.common.listen.is_none();
-    let has_random_port = is_default && chassis.listen_on_any_port().await?;
     // No other process of this machine has the same address. Windows forbids `:` in a name.
     let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
-    // The next start would not find the file of a random port.
-    let session_file = (!has_random_port).then(|| std::env::temp_dir().join(session_file));
+    let session_file = std::env::temp_dir().join(session_file);
+    let has_random_port = is_default && chassis.listen_on_any_port().await?;
     let token = match (settings.worker_token.clone(), settings.worker_token_file.clone()) {
         (None, None) => TokenSource::new(settings.token.clone(), settings.token_file.clone()),
         (token, file) => TokenSource::new(token, file),
@@ -291,7 +290,8 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         // The other half of the grace period is for stopping the remaining commands, and for
         // reporting it.
         drain: chassis.common.grace / 2,
-        session_file: settings.session_file.clone().map(PathBuf::from).or(session_file),
+        session_file: settings.session_file.clone().map_or(session_file, PathBuf::from),
+        numbers_session_file: has_random_port && settings.session_file.is_none(),
     };
     ensure!(!config.masters.is_empty(), "TASKS_MASTERS must list at least one master");
     shim::adopt_orphans();

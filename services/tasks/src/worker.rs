@@ -74,7 +74,9 @@ pub(crate) struct Config {
     /// How long running tasks may continue after shutdown is requested.
     pub(crate) drain: Duration,
     /// See `worker/session_file.rs`.
-    pub(crate) session_file: Option<PathBuf>,
+    pub(crate) session_file: PathBuf,
+    /// Whether other workers have the same `session_file`, so that each must add a number to it.
+    pub(crate) numbers_session_file: bool,
 }
 
 /// An attempt, as it appears in a worker's view.
@@ -205,20 +207,24 @@ impl Worker {
         connector: chassis::client::channel::Connector,
         mut shutdown: Shutdown,
     ) -> anyhow::Result<()> {
-        if let Some(path) = self.config.session_file.clone() {
-            match SessionFile::open(&path).await {
-                Ok((file, last)) => {
-                    let checked = last.as_deref().map_or(Ok(()), session_file::check);
-                    checked.with_context(|| format!("cannot read {}", path.display()))?;
-                    self.session_file = Some(file);
-                    self.ended_sessions.extend(last);
-                    self.open_spool(&path)?;
-                    self.write_session();
-                }
-                Err(error) => {
-                    let file = path.display();
-                    warn!(%file, %error, "cannot use the session file for crash recovery");
-                }
+        let mut path = self.config.session_file.clone();
+        let opened = if self.config.numbers_session_file {
+            SessionFile::open_numbered(&mut path).await
+        } else {
+            SessionFile::open(&path).await
+        };
+        match opened {
+            Ok((file, last)) => {
+                let checked = last.as_deref().map_or(Ok(()), session_file::check);
+                checked.with_context(|| format!("cannot read {}", path.display()))?;
+                self.session_file = Some(file);
+                self.ended_sessions.extend(last);
+                self.open_spool(&path)?;
+                self.write_session();
+            }
+            Err(error) => {
+                let file = path.display();
+                warn!(%file, %error, "cannot use the session file for crash recovery");
             }
         }
         let mut backoff = RECONNECT_BACKOFF;

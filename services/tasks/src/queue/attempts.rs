@@ -92,6 +92,7 @@ impl Transaction<'_> {
             }
             self.end_session(session, "its worker stopped").await?;
         }
+        self.release_ended(heartbeat).await?;
         let Some(known) = known.filter(|_| !has_ended) else { return Ok(None) };
         let is_draining = flag(&known, "is_draining");
         let stored_ms: i64 = known.get("lease_ms");
@@ -176,7 +177,8 @@ impl Transaction<'_> {
             let parent: i64 = row.get("parent");
             self.reopen_run(if parent == 0 { id } else { parent }, false).await?;
             let resume = formatcp!(
-                "UPDATE tasks SET state = {RUNNING}, session = $2, finished_at = 0, reason = ''
+                "UPDATE tasks SET state = {RUNNING}, session = $2, finished_at = 0, reason = '',
+                    pending = 0
                  WHERE id = $1 AND state = {LOST}"
             );
             if self.execute(sql!(resume, id, session)).await? > 0 && parent != 0 {
@@ -205,6 +207,7 @@ impl Transaction<'_> {
         let result = AttemptResult { reason: reason.to_owned(), ..AttemptResult::default() };
         for attempt_id in self.trace_loss(session, Loss::Attempt(reason.to_owned())).await? {
             self.interrupt(session, attempt_id, &result).await?;
+            self.hold_if_lost(attempt_id.task).await?;
         }
         match worker {
             Some(worker) => self.cancel_orphaned_subtasks(&worker.get::<String, _>("name")).await,

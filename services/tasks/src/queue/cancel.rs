@@ -60,6 +60,7 @@ impl Transaction<'_> {
                     list(&ids)
                 );
                 self.execute(mark).await?;
+                self.release_cancelled().await?;
             }
             return Ok((ids.len() as u64, next));
         }

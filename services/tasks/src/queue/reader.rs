@@ -13,6 +13,7 @@ use tasks_protocol::StoredSession;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::filter::Selection;
+use super::lost::HOLDERS;
 use super::pool::Pool;
 use super::{Error, IDS, KEPT_RUNS, Result, decode, flag, format_sql, list, parse_spec, sql};
 use crate::database::state::{
@@ -153,7 +154,11 @@ impl Reader {
                 WHEN state = {AWAITS_TURN} THEN coalesce(
                     ({others} < tasks.id ORDER BY id DESC LIMIT 1),
                     ({others} > tasks.id ORDER BY id LIMIT 1), 0)
-                ELSE 0 END AS awaited_task
+                ELSE 0 END AS awaited_task,
+                coalesce((SELECT min(holder.id) FROM {HOLDERS}
+                    WHERE tasks.state = {AWAITS_TURN} AND holder.schedule = tasks.schedule
+                    OR tasks.state = {AWAITS_LIMIT} AND holder.concurrency_key = tasks.concurrency_key
+                ), 0) AS lost_task
              FROM tasks WHERE id IN {IDS}",
             list(queued.keys())
         );
@@ -163,7 +168,12 @@ impl Reader {
             let task = queued.get_mut(&row.get("id")).expect("it was selected");
             let key = &task.spec.concurrency_key;
             let limit = task.spec.concurrency.max(1);
+            let lost: i64 = row.get("lost_task");
             task.reason = match (row.get::<i64, _>("state"), row.get::<i64, _>("awaited_task")) {
+                _ if lost > 0 => format!(
+                    "it is waiting for the lost task {lost}, which may still be running; cancel \
+                     that task once you know that it isn't"
+                ),
                 (_, other @ 1..) => format!("it is waiting for task {other}"),
                 (WAITING, _) => {
                     let time = timestamp(row.get("run_at")).unwrap_or_default();

@@ -3,6 +3,7 @@
 use sqlx::Row as _;
 use sqlx::any::AnyRow;
 
+use super::lost::HOLDERS;
 use super::{BULK_LIMIT, IDS, KEPT_RUNS, Result, Transaction, flag, format_sql, list, sql};
 use crate::database::state::IS_FINISHED;
 
@@ -22,6 +23,7 @@ impl Transaction<'_> {
                     ORDER BY number DESC LIMIT 1 OFFSET {later_runs}) THEN 0
                 ELSE 1 END AS is_recent, parent
              FROM tasks WHERE state {IS_FINISHED} AND is_kept = 0 AND finished_at < $1
+                AND id NOT IN (SELECT holder.id FROM {HOLDERS})
              ORDER BY finished_at LIMIT {BULK_LIMIT}{locked}",
             ended_before
         );

@@ -10,6 +10,7 @@ use const_format::formatcp;
 use sqlx::any::AnyRow;
 use sqlx::{FromRow, Row as _};
 
+use super::lost::HOLDERS;
 use super::{
     BULK_LIMIT, Effect, IDS, Result, Transaction, decode, flag, format_sql, list, rows, sql, table,
 };
@@ -288,6 +289,7 @@ impl Transaction<'_> {
                     WHERE other.schedule = tasks.schedule AND other.schedule <> ''
                     AND other.state {IS_UNFINISHED}
                     AND +other.state IN ({AWAITS_LIMIT}, {READY}, {RUNNING}))
+                AND schedule NOT IN (SELECT holder.schedule FROM {HOLDERS})
              RETURNING concurrency_key",
             list(schedules)
         );
@@ -313,6 +315,8 @@ impl Transaction<'_> {
                         WHERE other.concurrency_key = tasks.concurrency_key
                         AND other.concurrency_key <> ''
                         AND other.state {IS_UNBLOCKED} AND other.state {IS_UNFINISHED})
+                    + (SELECT count(*) FROM {HOLDERS}
+                        WHERE holder.concurrency_key = tasks.concurrency_key)
                  RETURNING concurrency_key",
                 list(&keys)
             );

@@ -28,7 +28,7 @@ const LEASE: Duration = Duration::from_secs(10);
 struct Queue {
     reader: Reader,
     connection: AnyConnection,
-    is_shared: bool,
+    database: Database,
     now: i64,
     _directory: TempDir,
 }
@@ -37,10 +37,20 @@ struct Queue {
 #[ignore = "needs PostgreSQL; run it with --ignored"]
 async fn all_tests_of_the_queue_pass_on_postgresql() {
     let server = Postgres::start(&free_address()).await.unwrap();
+    let database = Database::open(&server.url()).await.unwrap();
+    let isolate = sql!("ALTER ROLE test SET default_transaction_isolation = 'repeatable read'");
+    isolate.execute(&database.reader).await.unwrap();
+    let mut connection = database.connect().await.unwrap();
+    let settings = "SELECT current_setting('transaction_isolation') || current_setting('jit')";
+    let settings = || sqlx::query_scalar::<_, String>(settings);
+    let mut transaction = connection.begin_with(database.begin()).await.unwrap();
+    assert_eq!(settings().fetch_one(&mut *transaction).await.unwrap(), "read committedoff");
+    transaction.commit().await.unwrap();
+    assert_eq!(settings().fetch_one(&mut connection).await.unwrap(), "repeatable readon");
+
     let mut tests = Command::new(env::current_exe().unwrap());
     tests.arg("queue::tests::").env(SERVER_VARIABLE, server.url());
     assert!(tests.status().unwrap().success());
-    let database = Database::open(&server.url()).await.unwrap();
     let schemas = sql!("SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'test_%'");
     assert!(!schemas.fetch_all(&database.reader).await.unwrap().is_empty(), "no test used it");
 }
@@ -61,8 +71,7 @@ impl Queue {
         let database = Database::open(&location).await.unwrap();
         let connection = database.connect().await.unwrap();
         let reader = Reader::new(&database);
-        let is_shared = database.is_shared;
-        Self { reader, connection, is_shared, now: now_ms(), _directory: directory }
+        Self { reader, connection, database, now: now_ms(), _directory: directory }
     }
 
     async fn change_page(
@@ -89,8 +98,8 @@ impl Queue {
         &mut self,
         change: impl AsyncFnOnce(&mut Transaction<'_>) -> Result<T>,
     ) -> Result<T> {
-        let mut connection = self.connection.begin().await?;
-        let mut txn = Transaction::new(&mut connection, self.is_shared, self.now);
+        let mut connection = self.connection.begin_with(self.database.begin()).await?;
+        let mut txn = Transaction::new(&mut connection, self.database.is_shared, self.now);
         txn.notifies = true;
         let changed = change(&mut txn).await;
         txn.settle().await?;

@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chassis::platform::{FileExt as _, OpenOptionsExt as _, is_own, no_follow};
@@ -16,6 +16,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// An upper bound for the length of a session id.
 const SESSION_LIMIT: u64 = 64;
+/// The most workers of one machine that can choose a numbered file.
+const NUMBERED_LIMIT: u32 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct SessionFile(File);
@@ -23,6 +25,25 @@ pub(super) struct SessionFile(File);
 impl SessionFile {
     /// Opens and locks the file. Returns the last session too, if there was one.
     pub(super) async fn open(path: &Path) -> io::Result<(Self, Option<String>)> {
+        Self::open_within(path, LOCK_TIMEOUT).await
+    }
+
+    /// Opens the first unlocked file whose name is `path` with a number, and sets `path` to it. A
+    /// worker without an address of its own takes over from whichever one had that file before.
+    pub(super) async fn open_numbered(path: &mut PathBuf) -> io::Result<(Self, Option<String>)> {
+        let mut opened = Err(io::ErrorKind::WouldBlock.into());
+        for number in 2..=NUMBERED_LIMIT {
+            let numbered = path.with_added_extension(number.to_string());
+            opened = Self::open_within(&numbered, Duration::ZERO).await;
+            if opened.is_ok() {
+                *path = numbered;
+                break;
+            }
+        }
+        opened
+    }
+
+    async fn open_within(path: &Path, timeout: Duration) -> io::Result<(Self, Option<String>)> {
         chassis::trust::resolve_file(path)?;
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
@@ -33,7 +54,7 @@ impl SessionFile {
         }
         let started = Instant::now();
         while let Err(error) = file.try_lock() {
-            if started.elapsed() >= LOCK_TIMEOUT {
+            if started.elapsed() >= timeout {
                 return Err(error.into());
             }
             sleep(RETRY_INTERVAL).await;

@@ -150,7 +150,9 @@ async fn crontab_is_imported_and_a_file_is_applied_without_resuming_a_schedule()
     let file = shell.succeed("schedule export").await.text;
     fs::write(&path, file.replace("0 3 29", "0 4 29")).unwrap();
     shell.succeed("schedule add other @yearly -- true").await;
-    for (options, names) in [("--dry-run", 2), ("", 1)] {
+    let text = shell.succeed(&format!("schedule apply {path} --dry-run")).await.text;
+    assert!(text.ends_with("0 to add, 1 to change, 0 to remove\n"), "{text}");
+    for (options, names) in [("--prune --dry-run", 2), ("--prune", 1)] {
         let text = shell.succeed(&format!("schedule apply {path} {options}")).await.text;
         assert!(text.ends_with("- other\n0 to add, 1 to change, 1 to remove\n"), "{text}");
         assert_eq!(cluster.client().schedules().await.unwrap().len(), names);
@@ -158,4 +160,32 @@ async fn crontab_is_imported_and_a_file_is_applied_without_resuming_a_schedule()
     let shown = shell.succeed(&format!("schedule show {name}")).await.json.remove(0);
     assert_eq!((&shown["cron"], &shown["paused"]), (&"0 4 29 2 *".into(), &true.into()));
     assert_eq!(shown["runs"][0]["state"], "succeeded");
+}
+
+#[tokio::test]
+async fn only_prune_with_a_nonempty_input_removes_schedules_and_no_job_runs_twice() {
+    let cluster = JobRunner::start(0, &[]);
+    let shell = cluster.shell();
+    let path = cluster.directory().join("file").display().to_string();
+    let import = "import --time-zone UTC";
+    let prune = "import --time-zone UTC --prune";
+    for (command, text, succeeds, hours) in [
+        (import, "0 3 * * * /a", true, "3"),
+        (import, "0 3 * * * /a\n0 5 * * * /b", true, "35"),
+        (import, "0 3 * * * /a", true, "35"),
+        (import, "0 4 * * * /a\n0 5 * * * /b", false, "35"),
+        (prune, "0 4 * * * /a\n@reboot /b", false, "35"),
+        (prune, "# nothing", false, "35"),
+        (prune, "0 4 * * * /a\n0 5 * * * /b", true, "45"),
+        ("apply --prune", "schedules: []", false, "45"),
+        ("apply --prune", "schedules:", false, "45"),
+        ("apply", "schedules: [{ name: z, cron: 0 6 * * *, spec: { cmd: c } }]", true, "456"),
+    ] {
+        fs::write(&path, text).unwrap();
+        let output = shell.run(&format!("schedule {command} {path}")).await;
+        assert_eq!(output.failure.is_none(), succeeds, "{command}: {text}");
+        let schedules = cluster.client().schedules().await.unwrap();
+        let found: String = schedules.iter().map(|schedule| &schedule.cron[2..3]).collect();
+        assert_eq!(found, hours, "{command}: {text}");
+    }
 }

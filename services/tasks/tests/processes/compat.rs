@@ -75,14 +75,24 @@ async fn output_is_on_the_console_of_the_worker_but_not_for_observers() {
 }
 
 #[tokio::test]
-async fn workers_without_settings_start_side_by_side() {
+async fn workers_without_settings_start_side_by_side_and_take_over_after_a_restart() {
     let cluster = JobRunner::start(0, &[]);
     let directory = cluster.directory().display().to_string();
     let variables = [("TASKS_MASTERS", cluster.addresses[0].clone()), ("TMPDIR", directory)];
     let start = || Process::start(env!("CARGO_BIN_EXE_task-worker"), variables.clone());
-    let _workers = [start(), start()];
-    let listed = cluster.until_workers(2).await;
-    assert_ne!(listed[0].name, listed[1].name);
+    let mut names = std::collections::BTreeSet::new();
+    for _ in 0..2 {
+        // Killed workers stay listed until their successors have found their session files.
+        let _workers = [start(), start(), start()];
+        let is_new = |worker: &tasks::task::Worker| !names.contains(&worker.name);
+        let listed = testing::wait::until_ok(async || {
+            let listed = cluster.client().workers().await.unwrap();
+            if listed.len() == 3 && listed.iter().all(is_new) { Ok(listed) } else { Err(listed) }
+        });
+        let listed = listed.await;
+        names.extend(listed.into_iter().map(|worker| worker.name));
+    }
+    assert_eq!(names.len(), 6);
 }
 
 #[tokio::test]

@@ -114,8 +114,7 @@ impl Run for Tasks {
                 }
             }
             Self::List { filter, before, limit } => {
-                let tasks = client.list(filter.read()?, before, limit).await?;
-                session.respond(tables::tasks(&tasks), &tasks).await;
+                list(&client, filter.read()?, before, limit, session).await?;
             }
             Self::Show { id } => {
                 let details = client.show(id).await?;
@@ -179,4 +178,22 @@ async fn are_cut_off(session: &Session) -> bool {
 async fn answered_heartbeats(session: &Session) -> Vec<u64> {
     let views = session.views::<WorkerView>("task-worker").await.unwrap_or_default();
     views.into_iter().filter_map(|(_, view)| Some(view?.heartbeats)).collect()
+}
+
+async fn list(
+    client: &Client,
+    filter: tasks::task::Filter,
+    before: i64,
+    limit: u32,
+    session: &Session,
+) -> Result<(), Failure> {
+    let tasks = client.list(filter.clone(), before, limit).await?;
+    session.respond(tables::tasks(&tasks), &tasks).await;
+    if let Some(last) = tasks.last().filter(|_| limit as usize <= tasks.len())
+        && !client.list(filter, last.id, 1).await?.is_empty()
+    {
+        let remedy = format!("raise --limit, or continue with --before {}", last.id);
+        session.progress(format!("there are more tasks; {remedy}")).await;
+    }
+    Ok(())
 }

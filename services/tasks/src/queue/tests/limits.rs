@@ -41,6 +41,51 @@ async fn lost_task_that_was_cancelled_is_stopped_when_its_worker_returns() {
 }
 
 #[tokio::test]
+async fn lost_task_keeps_its_place_until_its_end_is_known_or_it_is_cancelled() {
+    for is_scheduled in [false, true] {
+        for end in ["returns", "restarts", "is cancelled"] {
+            let mut queue = Queue::new().await;
+            let schedule = r#"{"name":"pay","cron":"@yearly","overlap":"queue",
+                               "spec":{"cmd":"pay","at_most_once":true}}"#;
+            let schedule = serde_json::from_str(schedule).unwrap();
+            queue.change(async |txn| txn.put_schedule(&schedule, false).await).await;
+            for _ in 0..2 {
+                if is_scheduled {
+                    let span = Span::default();
+                    queue.change(async |txn| txn.run_schedule("pay", "", &span).await).await;
+                } else {
+                    let json = r#"{"cmd":"pay","at_most_once":true,"concurrency_key":"db"}"#;
+                    queue.submit(json).await.unwrap();
+                }
+            }
+            assert_eq!(queue.work("a").await, [1]);
+            queue.end_session("a").await;
+            queue.change(async |txn| txn.delete_old(i64::MAX).await).await;
+            assert_eq!((queue.state(1).await, queue.work("b").await), (State::Lost, vec![]));
+            assert!(queue.reason(2).await.contains("lost task 1"), "{}", queue.reason(2).await);
+
+            let kept = (end == "returns").then_some(AttemptId { task: 1, attempt: 1 });
+            let heartbeat = Heartbeat {
+                session: "a again".into(),
+                ended_sessions: ["a".to_owned()].into(),
+                attempt_ids: kept.into_iter().collect(),
+                ..Heartbeat::default()
+            };
+            if end == "is cancelled" {
+                queue.change_page(Action::Cancel, &Filter::of_task(1), 0).await;
+            } else {
+                queue.change(async |txn| txn.renew(&heartbeat, LEASE).await).await;
+            }
+            if end == "returns" {
+                assert_eq!(queue.work("b").await, NONE);
+                queue.finish_attempt("a again", 1, 0).await;
+            }
+            assert_eq!(queue.work("b").await, [2], "its worker {end}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn concurrency_limit_holds_across_workers_and_attempts() {
     let mut queue = Queue::new().await;
     for _ in 0..4 {

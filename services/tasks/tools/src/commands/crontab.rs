@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use command::{Failure, File, Session};
 use fuzzing::FuzzTarget;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use ring::digest::{SHA256, digest};
 use tasks::client::Client;
@@ -13,7 +14,7 @@ use tasks::schedule::{Missed, Schedule};
 use tasks::task::{Labels, Spec, Target, is_variable, label_text, now_ms};
 
 use super::options::{parse_label, unique};
-use super::schedule_file::{Change, difference, make_all};
+use super::schedule_file::{Change, difference, limit_removals, make_all};
 
 /// The label that records which crontab a schedule came from.
 const CRONTAB_LABEL: &str = "crontab";
@@ -56,11 +57,10 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) async fn run(self, client: &Client, session: &Session) -> Result<(), Failure> {
-        let local = || TimeZone::system().iana_name().unwrap_or("UTC").to_owned();
         let mut crontab = Crontab {
             name: self.name,
             has_users: self.system,
-            time_zone: self.time_zone.unwrap_or_else(local),
+            time_zone: self.time_zone.or_else(local_zone),
             target: unique("--on", self.on)?,
             users: chassis::platform::user_names(),
             ..Crontab::default()
@@ -71,19 +71,25 @@ impl Import {
         current.retain(|old| {
             old.tasks().any(|(_, spec)| spec.labels.get(CRONTAB_LABEL) == Some(&name))
         });
+        let is_empty = schedules.is_empty();
         let mut changes = difference(current, schedules);
         for warning in warnings {
             session.progress(warning).await;
         }
         // A line that cannot be read may be the one that a schedule comes from.
-        if !self.prune || !errors.is_empty() {
-            let kept = changes.extract_if(.., |change| matches!(change, Change::Remove(_))).count();
-            if kept > 0 {
-                let note = format!("kept {kept} other schedules from the crontab `{name}`");
-                let remedy = "--prune removes them if every line is valid";
-                session.progress(format!("{note}; {remedy}")).await;
-            }
+        let prune = self.prune && errors.is_empty();
+        let adds = changes.iter().any(|change| matches!(change, Change::Add(_)));
+        if let Some(Change::Remove(old)) = changes.last().filter(|_| adds && !prune) {
+            let reason = format!(
+                "nothing was changed, because {old} would keep running beside a new line that may \
+                 be its edited version"
+            );
+            let reason = [reason].into_iter().chain(errors).collect::<Vec<_>>().join("\n");
+            let remedy = "make every line valid and use --prune to replace the old jobs, or import \
+                          a different crontab under another --name";
+            return Err(Failure::new(reason).remedy(remedy));
         }
+        limit_removals(&mut changes, prune, is_empty, session).await?;
         make_all(changes, self.dry_run, client, session).await?;
         if errors.is_empty() {
             return Ok(());
@@ -92,12 +98,21 @@ impl Import {
     }
 }
 
+/// The name of this machine's time zone. It has none if `/etc/localtime` is a copy rather than a
+/// link, or if `TZ` holds a rule.
+fn local_zone() -> Option<String> {
+    let zone = TimeZone::system();
+    let now = Timestamp::now();
+    let is_utc = zone.to_offset(now).is_zero() && zone.following(now).next().is_none();
+    zone.iana_name().or(is_utc.then_some("UTC")).map(str::to_owned)
+}
+
 /// A crontab, as far as it has been read.
 #[derive(Debug, Default)]
 struct Crontab {
     name: String,
     has_users: bool,
-    time_zone: String,
+    time_zone: Option<String>,
     target: Labels,
     /// The users of this machine.
     users: Vec<String>,
@@ -129,7 +144,7 @@ impl Crontab {
 
     fn assign(&mut self, number: usize, name: &str, value: &str) {
         match name {
-            "CRON_TZ" => value.clone_into(&mut self.time_zone),
+            "CRON_TZ" => self.time_zone = Some(value.to_owned()),
             "MAILTO" if value.is_empty() => (),
             "MAILTO" => self.warnings.push(format!(
                 "line {number}: MAILTO is ignored; set TASKS_WEBHOOK or TASKS_NOTIFY_COMMAND"
@@ -171,7 +186,10 @@ impl Crontab {
             bail!("expected a variable assignment, or a time followed by a command");
         }
         let cron = time.join(" ");
-        let context = format!("{cron}\n{}\n{}", self.time_zone, label_text(&target));
+        let time_zone = self.time_zone.clone().context(
+            "this machine's time zone has no name; give one, as in `--time-zone Europe/Berlin`",
+        )?;
+        let context = format!("{cron}\n{time_zone}\n{}", label_text(&target));
         let name = self.new_name(rest, &context);
         let (command, input) = split_input(rest);
         if command.trim_end().strip_suffix('&').is_some_and(|before| !before.ends_with('\\')) {
@@ -194,7 +212,6 @@ impl Crontab {
             target: if target.is_empty() { Target::Any } else { Target::Labels(target) },
             ..Spec::default()
         };
-        let time_zone = self.time_zone.clone();
         let missed = Missed::Skip;
         let spec = Some(spec);
         let schedule = Schedule { name, cron, time_zone, missed, spec, ..Schedule::default() };
@@ -315,7 +332,8 @@ pub(crate) const FUZZ_TARGETS: &[FuzzTarget] = &[FuzzTarget::new("crontab", fuzz
 fn fuzz(input: &[u8]) -> Option<()> {
     const NOW_MS: i64 = 1_774_745_999_000;
     let has_users = input.starts_with(b"# system");
-    let mut crontab = Crontab { name: "cron".into(), has_users, ..Crontab::default() };
+    let time_zone = Some("UTC".into());
+    let mut crontab = Crontab { name: "cron".into(), has_users, time_zone, ..Crontab::default() };
     crontab.read(input);
     for schedule in &crontab.schedules {
         let timetable = schedule.timetable().expect("the schedule was checked");
@@ -330,7 +348,9 @@ mod tests {
     use super::*;
 
     fn read(text: &str, has_users: bool) -> Crontab {
-        let mut crontab = Crontab { name: "cron".into(), has_users, ..Crontab::default() };
+        let time_zone = Some("UTC".into());
+        let mut crontab =
+            Crontab { name: "cron".into(), has_users, time_zone, ..Crontab::default() };
         crontab.read(text.as_bytes());
         crontab
     }

@@ -16,18 +16,11 @@ use tokio::task::JoinSet;
 /// How many schedules are changed at once.
 const CHANGES_IN_FLIGHT: usize = 128;
 
-/// The content of a file. The list is required, so that an empty file removes nothing.
+/// The content of a file.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ScheduleFile {
-    #[serde(deserialize_with = "required")]
     schedules: Vec<Schedule>,
-}
-
-/// Rejects `schedules:` without a list, which may be what's left of a truncated file.
-fn required<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Vec<Schedule>, D::Error> {
-    let missing = || serde::de::Error::custom("expected a list; `schedules: []` removes all");
-    Option::deserialize(input)?.ok_or_else(missing)
 }
 
 /// One step from the current schedules to the wanted ones.
@@ -69,6 +62,7 @@ pub(super) async fn export(client: &Client, session: &Session) -> Result<(), Fai
 
 pub(super) async fn apply(
     file: &File,
+    prune: bool,
     dry_run: bool,
     client: &Client,
     session: &Session,
@@ -89,7 +83,32 @@ pub(super) async fn apply(
     if !errors.is_empty() {
         return Err(Failure::new(format!("nothing was changed:\n{}", errors.join("\n"))).code(2));
     }
-    make_all(difference(client.schedules().await?, schedules), dry_run, client, session).await
+    let is_empty = schedules.is_empty();
+    let mut changes = difference(client.schedules().await?, schedules);
+    limit_removals(&mut changes, prune, is_empty, session).await?;
+    make_all(changes, dry_run, client, session).await
+}
+
+/// Drops the removals unless `prune` is set. An empty input never removes anything, because it may
+/// come from a truncated file or a failed command, and nothing brings a schedule back.
+pub(super) async fn limit_removals(
+    changes: &mut Vec<Change>,
+    prune: bool,
+    is_input_empty: bool,
+    session: &Session,
+) -> Result<(), Failure> {
+    let is_removal = |change: &Change| matches!(change, Change::Remove(_));
+    let count = changes.iter().filter(|change| is_removal(change)).count();
+    if count > 0 && prune && is_input_empty {
+        let failure = Failure::new("nothing was changed, because the input has no schedules");
+        return Err(failure.remedy("use `ensemble tasks schedule remove` to remove them").code(2));
+    }
+    if count > 0 && !prune {
+        changes.retain(|change| !is_removal(change));
+        let kept = format!("kept {count} schedules that are not in the input");
+        session.progress(format!("{kept}; --prune removes them if all of it is valid")).await;
+    }
+    Ok(())
 }
 
 /// The changes that turn `current` into `wanted`.

@@ -72,10 +72,13 @@ pub(super) enum Command {
     Import(crontab::Import),
     /// Print all schedules as a file for `apply`
     Export,
-    /// Add, change and remove schedules to match a YAML file; paused schedules stay paused
+    /// Add and change schedules to match a YAML file; paused schedules stay paused
     Apply {
         /// A file in the format that `export` prints
         file: File,
+        /// Also remove every schedule that isn't in the file
+        #[arg(long)]
+        prune: bool,
         /// Show the changes without making them
         #[arg(long)]
         dry_run: bool,
@@ -119,6 +122,11 @@ pub(super) async fn run(
             json["runs"] = json!(runs);
             let text = format!("{}\n\n{}", tables::schedules(&found), tables::runs(&runs));
             session.respond(text, json).await;
+            if let Some(oldest) = runs.iter().map(|run| run.number).min().filter(|first| 1 < *first)
+            {
+                let remedy = "--limit shows up to the latest 1,000";
+                session.progress(format!("the runs before {oldest} are not shown; {remedy}")).await;
+            }
         }
         Command::Run { name } => {
             let id = client.run_schedule(&name).await?;
@@ -139,8 +147,8 @@ pub(super) async fn run(
         }
         Command::Import(import) => import.run(client, session).await?,
         Command::Export => schedule_file::export(client, session).await?,
-        Command::Apply { file, dry_run } => {
-            schedule_file::apply(&file, dry_run, client, session).await?;
+        Command::Apply { file, prune, dry_run } => {
+            schedule_file::apply(&file, prune, dry_run, client, session).await?;
         }
     }
     Ok(())
