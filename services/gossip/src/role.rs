@@ -199,12 +199,15 @@ async fn run(mut chassis: Chassis) -> anyhow::Result<()> {
         uniqueness,
     };
     let me = MemberId { node, address, started_ms: start.as_millis() as u64, rejoins: 0 };
+    // The links stay open until the node has handed over.
+    let stop = std::mem::take(&mut chassis.shutdown);
     let (inbox, receiver) = Inbox::new();
     let peers = Peers::new(&chassis, identity, inbox.clone(), LinkHooks);
     let protocol = Gossip::new(config, me.clone(), seeds, chassis::seed());
     let is_ready = !protocol.is_catching_up();
     let service =
-        Service::new(&chassis, inbox.clone(), peers.clone(), is_ready, machines.is_some());
+        Service::new(&chassis, inbox.clone(), peers.clone(), is_ready, machines.is_some(), stop);
+    tokio::spawn(service.clone().hand_over_at_stop(chassis.common.grace / 2));
     let word_interval = settings.word.or(machines.is_some().then_some(COMPAT_WORD_INTERVAL));
     if let Some(mean) = word_interval.filter(|mean| !mean.is_zero()) {
         tokio::spawn(service.clone().send_words(Words::new(mean)?));

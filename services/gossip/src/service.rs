@@ -19,7 +19,7 @@ use gossip_protocol::{
 };
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
-use protocol::{NodeId, RequestId};
+use protocol::{Input, NodeId, RequestId};
 use tokio::sync::{Semaphore, broadcast, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
@@ -48,6 +48,8 @@ struct Shared {
     /// Whether the texts appear in the terminal, so that the log need not mention them.
     prints_texts: bool,
     events: Events,
+    /// The signal to stop, and the end of the process, which follows the handover.
+    stop: Shutdown,
     shutdown: Shutdown,
 }
 
@@ -78,6 +80,7 @@ fn rejected(key: &str, rejection: Rejection) -> Status {
         Rejection::CatchingUp => Status::unavailable(
             "this node has just started, and is still catching up with the other members",
         ),
+        Rejection::Stopping => stopping(),
         Rejection::UnknownKey => missing(key),
         Rejection::Busy => exhausted("too many writes are spreading; retry shortly", BUSY_DELAY),
         Rejection::MapFull => Status::failed_precondition(format!(
@@ -108,6 +111,7 @@ impl Service {
         peers: Peers<Gossip>,
         is_ready: bool,
         prints_texts: bool,
+        stop: Shutdown,
     ) -> Self {
         Self(Arc::new(Shared {
             pending: PendingRequests::new(inbox.clone(), Request::Cancel),
@@ -117,6 +121,7 @@ impl Service {
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
             prints_texts,
+            stop,
             inbox,
             peers,
         }))
@@ -124,6 +129,16 @@ impl Service {
 
     pub(crate) fn add_to(&self, services: Services) -> Services {
         services.with_ready(GossipServiceServer::new(self.clone()), self.0.is_ready.subscribe())
+    }
+
+    /// Hands over when the node is told to stop, for at most `limit`.
+    pub(crate) async fn hand_over_at_stop(self, limit: Duration) {
+        self.0.stop.clone().requested().await;
+        self.0.inbox.put(Input::Request(Request::Stop)).await;
+        tokio::time::sleep(limit).await;
+        if self.0.shutdown.request() {
+            self.0.events.publish("stops, although no member has confirmed that it has its map");
+        }
     }
 
     async fn wait_until_ready(&self) {
@@ -240,7 +255,7 @@ impl EffectHandler<Gossip> for Service {
             }
             // A starting node meets all members at once, and a stopping one loses them.
             Notification::Up(_) if !*self.0.is_ready.borrow() => (),
-            Notification::Down(_) if self.0.shutdown.is_requested() => (),
+            Notification::Down(_) if self.0.stop.is_requested() => (),
             Notification::Up(node) => {
                 self.0.events.publish(&format!("learned that node {} is up", node.0))
             }
@@ -255,6 +270,7 @@ impl EffectHandler<Gossip> for Service {
                 self.0.events.publish("could not catch up, and may be missing some rumors");
                 self.0.is_ready.send_replace(true);
             }
+            Notification::HandedOver => drop(self.0.shutdown.request()),
             Notification::Learned(rumor) => self.on_learned(rumor),
             Notification::Published(request_id, _)
             | Notification::Rejected(request_id, _)

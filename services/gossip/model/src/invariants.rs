@@ -74,7 +74,7 @@ impl Invariants {
         self.writes.insert(match request {
             Request::Publish(_, key, text) => (key.clone(), Some(text.clone())),
             Request::Delete(_, key) => (Some(key.clone()), None),
-            Request::Read(..) | Request::Cancel(_) => return,
+            Request::Read(..) | Request::Cancel(_) | Request::Stop => return,
         });
     }
 

@@ -312,6 +312,7 @@ impl Model for GossipModel {
             Request::Delete(_, key) => format!("delete {key}"),
             Request::Read(..) => "list".to_owned(),
             Request::Cancel(_) => "cancel".to_owned(),
+            Request::Stop => "stop".to_owned(),
         }
     }
 

@@ -149,7 +149,9 @@ fn describe_input(step: &Step) -> Sentence {
             Sentence::routine(format!("notices that its connection to {peer} broke"), Rule::NONE)
         }
         Trigger::Timeout(Timer::Round) => mongering::round(step),
-        Trigger::Timeout(Timer::Period | Timer::AntiEntropy | Timer::CatchUp) => period(step),
+        Trigger::Timeout(Timer::Period | Timer::AntiEntropy | Timer::CatchUp | Timer::HandOver) => {
+            period(step)
+        }
         Trigger::Timeout(Timer::FollowUp(_)) if step.sent().next().is_none() => {
             Sentence::routine("keeps waiting for reports", RESPOND)
         }
@@ -267,6 +269,7 @@ fn response(step: &Step) -> Option<Sentence> {
         Notification::Rejected(_, rejection) => {
             let reason = match rejection {
                 Rejection::CatchingUp => "it is still catching up",
+                Rejection::Stopping => "it is stopping",
                 Rejection::MapFull => "its map is full",
                 Rejection::UnknownKey => "it does not know the key",
                 Rejection::ClockExhausted => "its clock is exhausted",
@@ -280,6 +283,7 @@ fn response(step: &Step) -> Option<Sentence> {
         Notification::Address(..)
         | Notification::Up(_)
         | Notification::Down(_)
+        | Notification::HandedOver
         | Notification::Learned(_) => None,
     })?;
     Some(Sentence::new(text, rule))

@@ -43,7 +43,9 @@ impl Gossip {
     ) {
         if !self.is_pulling(now) && (checksum != self.checksum() || is_sender_catching_up) {
             let versions = self.versions().collect();
-            out.send(from, Message::Versions { versions, is_catching_up: self.is_catching_up() });
+            // Nobody should rely on a node that is about to stop either.
+            let is_catching_up = self.is_catching_up() || self.hand_over.is_some();
+            out.send(from, Message::Versions { versions, is_catching_up });
         }
     }
 
@@ -99,7 +101,7 @@ impl Gossip {
         versions.filter_map(|version| self.site.store.get(version).cloned()).collect()
     }
 
-    fn versions(&self) -> impl Iterator<Item = Version> {
+    pub(crate) fn versions(&self) -> impl Iterator<Item = Version> {
         self.rumors().map(|rumor| rumor.version)
     }
 

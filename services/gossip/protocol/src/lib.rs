@@ -17,6 +17,7 @@
 //! | `anti_entropy` | a node that has missed a rumor never gets it |
 //! | `bulk_transfer` | all members push the same rumors to a restarted node |
 //! | `catch_up`, with anti-entropy and SWIM | a restarted node serves its empty store |
+//! | `hand_over`, with anti-entropy | a node stops with the only copy of a write |
 //! | `membership` (SWIM) | nodes keep sending to a dead member, and never find a new one |
 //! | `reports` | a write returns before any other node has it |
 //! | `follow_up`, with reports | a write waits for a member that the rumor has missed |
@@ -34,6 +35,7 @@ mod config;
 mod course;
 mod follow_up;
 mod group;
+mod hand_over;
 mod map;
 mod membership;
 mod message;
@@ -60,6 +62,7 @@ use self::bulk_transfer::Pull;
 use self::catch_up::CatchUp;
 pub use self::config::{Additions, Config, Variant};
 use self::group::Group;
+use self::hand_over::HandOver;
 use self::membership::Membership;
 pub use self::membership::SwimPacket;
 pub use self::message::{
@@ -98,6 +101,7 @@ pub struct Gossip {
     group: Group,
     pull: Option<Pull>,
     catch_up: Option<CatchUp>,
+    hand_over: Option<HandOver>,
     reports: Reports,
     extra_copies: ExtraCopies,
     /// What the host has measured on the links.
@@ -126,6 +130,7 @@ impl Protocol for Gossip {
             // The rest belongs to the additions.
             Input::Timeout(Timer::AntiEntropy) => self.start_anti_entropy(now, out),
             Input::Timeout(Timer::CatchUp) => self.on_catch_up_timer(now, out),
+            Input::Timeout(Timer::HandOver) => self.ask_next_member(out),
             Input::Synced(_) => (),
             Input::Transferring(node) => {
                 self.on_transferring(now, node);
@@ -177,6 +182,7 @@ impl Gossip {
             group,
             pull: None,
             catch_up: can_catch_up.then(CatchUp::default),
+            hand_over: None,
             reports: Reports::default(),
             extra_copies: ExtraCopies::new(),
             links: LinkReport::default(),
@@ -219,6 +225,7 @@ impl Gossip {
             }
             Message::Versions { versions, is_catching_up } => {
                 self.check_catch_up(from, &versions, is_catching_up, out);
+                self.check_hand_over(from, &versions, is_catching_up, out);
                 self.resolve_difference(now, from, versions, out);
             }
             Message::PushPull { rumors, wanted } => {

@@ -22,6 +22,12 @@ impl Gossip {
             {
                 out.notify(Notification::Rejected(request_id, Rejection::CatchingUp));
             }
+            Request::Publish(request_id, ..) | Request::Delete(request_id, _)
+                if self.hand_over.is_some() =>
+            {
+                out.notify(Notification::Rejected(request_id, Rejection::Stopping));
+            }
+            Request::Stop => self.start_hand_over(out),
             Request::Publish(request_id, key, text) => {
                 self.write(now, request_id, key, Some(text), out)
             }

@@ -51,14 +51,14 @@ pub enum Message {
     Checksum {
         /// The checksum of the sender's store.
         checksum: u64,
-        /// Whether the sender has yet to catch up after its start.
+        /// Whether the sender has yet to catch up after its start, or is about to stop.
         is_catching_up: bool,
     },
     /// Anti-entropy, step 2: the checksums differ, or the receiver is catching up.
     Versions {
         /// All versions in the sender's store.
         versions: Vec<Version>,
-        /// Whether the sender has yet to catch up after its start.
+        /// Whether the sender has yet to catch up after its start, or is about to stop.
         is_catching_up: bool,
     },
     /// Anti-entropy, step 3: resolves the difference in both directions.
@@ -108,6 +108,8 @@ pub enum Timer {
     AntiEntropy,
     /// Makes another attempt to catch up after the start.
     CatchUp,
+    /// Makes another attempt to hand over before the stop.
+    HandOver,
     /// Forwards the hot rumors.
     Round,
     /// Sends a rumor to the members that have not reported it.
@@ -133,6 +135,8 @@ pub enum Request {
     Read(RequestId, Arc<str>),
     /// The caller has stopped waiting.
     Cancel(RequestId),
+    /// The node is about to stop.
+    Stop,
 }
 
 /// A notification for a local caller.
@@ -148,6 +152,8 @@ pub enum Notification {
     CaughtUp,
     /// This node begins to serve requests, although it may lack what the others have.
     GaveUpCatchingUp,
+    /// This node may stop, because another member has its rumors, or none can take them.
+    HandedOver,
     /// A rumor that is new to this node.
     Learned(Rumor),
     /// A rumor has reached all but the slow members, or the node has stopped waiting for reports.
@@ -163,6 +169,8 @@ pub enum Notification {
 pub enum Rejection {
     /// The node has just started, and may lack what the others have.
     CatchingUp,
+    /// The node is about to stop, and accepts no writes.
+    Stopping,
     /// The key is new, and the map has reached [`MAP_LIMIT`](crate::MAP_LIMIT).
     MapFull,
     /// The key to delete has neither a value nor a tombstone.

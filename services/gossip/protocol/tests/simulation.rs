@@ -443,3 +443,53 @@ fn no_member_is_declared_down_while_a_burst_of_rumors_fills_the_links() {
         assert_eq!(death, None, "{} at {:?}", step.node, step.now);
     });
 }
+
+/// Runs the group until `stopping` have handed over, and crashes each one at that moment.
+fn stop(group: &mut Simulator<Gossip>, stopping: &[u64]) {
+    stopping.iter().for_each(|node| group.request(NodeId(*node), Request::Stop));
+    let mut left = stopping.len();
+    for _ in 0..2_000 {
+        let mut done = Vec::new();
+        group.run_until(group.now() + Duration::from_millis(1), |_, step| {
+            done.extend(
+                step.notifications.contains(&Notification::HandedOver).then_some(step.node),
+            );
+        });
+        left -= done.len();
+        done.into_iter().for_each(|node| group.crash(node));
+        if left == 0 {
+            return;
+        }
+    }
+    panic!("{left} nodes have not handed over");
+}
+
+#[test]
+fn stopping_nodes_reject_writes_and_hand_the_others_to_a_node_that_stays() {
+    for seed in 0..20 {
+        let mut group = joined_group(seed, 4);
+        // Only node 4 gets this write.
+        group.set_fault_profile(FaultProfile { loss: 1.0, ..FaultProfile::reliable() });
+        publish(&mut group, 4, Some("key"), "only copy");
+        group.run_until(SECOND + SECOND / 20, |_, _| ());
+        group.set_fault_profile(FaultProfile::reliable());
+        stop(&mut group, &[4, 3, 2]);
+        let (_, staying) = group.nodes().next().unwrap();
+        assert!(staying.rumors().map(|rumor| &*rumor.text).eq(["only copy"]), "seed {seed}");
+    }
+    let mut group = joined_group(1, 2);
+    group.request(NodeId(2), Request::Stop);
+    publish(&mut group, 2, Some("key"), "late");
+    group.run_until(SECOND * 2, |_, _| ());
+    assert!(group.nodes().all(|(_, gossip)| gossip.rumors().next().is_none()));
+}
+
+#[test]
+fn whole_group_stops_without_waiting_for_a_node_that_stays() {
+    let mut group = joined_group(1, 1);
+    stop(&mut group, &[1]);
+    let mut group = joined_group(1, 2);
+    publish(&mut group, 1, Some("key"), "value");
+    group.run_until(SECOND * 2, |_, _| ());
+    stop(&mut group, &[1, 2]);
+}
