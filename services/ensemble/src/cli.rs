@@ -88,7 +88,7 @@ enum Command {
   ensemble start overlay-e
   ensemble start raft")]
     Start(services::Arguments),
-    /// Restart services
+    /// Restart services; nodes that keep their data in memory go one at a time
     #[command(after_help = "Examples:
   ensemble restart overlay-e
   ensemble restart raft")]

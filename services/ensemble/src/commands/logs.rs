@@ -17,9 +17,11 @@ use crate::context::Context;
 use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::state::{State, StateDirectory};
 use crate::terminal::log_line::{render, timestamp};
+use crate::terminal::notify;
 use crate::terminal::palette::{Palette, service_color};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DEFAULT_TAIL: usize = 100;
 
 /// Show service logs
 ///
@@ -39,7 +41,7 @@ pub(crate) struct Arguments {
     #[arg(long, short)]
     follow: bool,
     /// How many lines to show per service, or `all`
-    #[arg(long, value_name = "N", default_value = "100", value_parser = tail)]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_TAIL, value_parser = tail)]
     tail: usize,
     /// Print the original JSON lines
     #[arg(long)]
@@ -87,15 +89,20 @@ pub(super) async fn follow(mut logs: Vec<Log>, raw: bool, palette: Palette) -> R
 /// Returns the last `tail` new lines of each log with its label, ordered by time.
 pub(super) fn read_merged(logs: &mut [Log], tail: usize) -> Result<Vec<(String, String)>> {
     let mut merged = Vec::new();
+    let mut omitted = 0;
     for log in logs {
         let lines = log.read_new()?;
         let skipped = lines.len().saturating_sub(tail);
+        omitted += skipped;
         let mut time = String::new();
         for line in lines.into_iter().skip(skipped) {
             // A line without a timestamp belongs to the previous one.
             time = timestamp(&line).unwrap_or(time);
             merged.push((time.clone(), (log.label.clone(), line)));
         }
+    }
+    if omitted > 0 && tail == DEFAULT_TAIL {
+        notify!("{omitted} earlier lines are not shown; use --tail all");
     }
     merged.sort_by(|(one, _), (other, _)| one.cmp(other));
     Ok(merged.into_iter().map(|(_, line)| line).collect())

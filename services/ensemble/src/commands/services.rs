@@ -102,11 +102,32 @@ async fn add_missing(arguments: &Arguments, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Restarts services together, except the nodes that hold their system's data in memory. Each of
+/// those stops only once the one before it has fetched the data again.
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("restart", arguments, context).await?;
-    target.warn_if_data_is_lost().await?;
-    target.stop().await?;
-    target.start().await?;
+    let cluster = target.cluster_state().await?;
+    let takes_turns = |name: &String| {
+        let Some(node) = cluster.service(name).filter(|node| node.pid.is_some()) else {
+            return false;
+        };
+        // A textbook node never catches up.
+        let is_textbook = |system| textbook::runs_textbook(&cluster, system) == Some(true);
+        catalog::in_memory_roles().any(|role| role == node.role)
+            && cluster.nodes(&node.role).len() > 1
+            && !system_of(name).is_some_and(is_textbook)
+    };
+    let (in_turn, together): (Vec<_>, Vec<_>) =
+        target.state.names().into_iter().partition(takes_turns);
+    warn_if_data_is_lost(&cluster, &together);
+    for names in [&together[..]].into_iter().chain(in_turn.chunks(1)) {
+        if !names.is_empty() {
+            let step =
+                Target::of(target.directory.clone(), cluster.clone().only(names), target.timeout);
+            step.stop().await?;
+            step.start().await?;
+        }
+    }
     target.print_outcome("healthy again")
 }
 

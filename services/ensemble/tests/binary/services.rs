@@ -102,12 +102,32 @@ fn taking_down_the_last_node_with_data_in_memory_prints_a_warning() {
         assert!(output.status.success(), "{output:?}");
         String::from_utf8_lossy(&output.stderr).contains("only in memory, so that data is lost")
     };
-    assert!(warns(&["restart", "gossip"]));
     assert!(!warns(&["stop", "gossip-1"]));
     assert!(warns(&["stop", "gossip-2"]));
     assert!(!warns(&["stop", "gossip"]), "nothing was left to lose");
     sandbox.succeed(&["start", "gossip"]);
     assert!(warns(&["down"]));
+}
+
+#[test]
+fn restart_keeps_the_data_that_is_only_in_memory() {
+    let mut sandbox = Sandbox::new();
+    for (system, write, read) in
+        [("gossip", "put key", "get key"), ("multicast", "send", "watch --count 1")]
+    {
+        sandbox.succeed(&["up", system, "--nodes", "3", "--detach"]);
+        sandbox.succeed(&words(&format!("{system} --timeout 60 {write} precious")));
+        let before = sandbox.pids();
+        sandbox.succeed(&["restart", system]);
+        let is_new = |(name, pid): (&String, &u32)| before[name] != *pid;
+        assert_eq!(sandbox.pids().iter().filter(|node| is_new(*node)).count(), 3);
+        let found = sandbox.succeed(&words(&format!("{system} --timeout 60 {read}")));
+        assert!(found.contains("precious"), "{found}");
+        sandbox.succeed(&["down"]);
+    }
+    sandbox.up(&["gossip", "--nodes", "1"]);
+    let warning = sandbox.run(&["restart", "gossip"]).stderr;
+    assert!(String::from_utf8_lossy(&warning).contains("that data is lost"));
 }
 
 #[test]
