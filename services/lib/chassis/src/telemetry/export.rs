@@ -2,11 +2,13 @@
 //! also go to the console. Each export has a bounded queue and its own thread, so a slow
 //! destination never delays a request.
 //!
+//! - `client.rs`: sends one export, and reads the response as OTLP prescribes.
 //! - `connection.rs`: gRPC and HTTP connections to the collector, with or without TLS.
 //! - `outage.rs`: the retries and the single warning while a destination is down.
 //! - `settings.rs`: the standard `OTEL_*` variables.
 //! - `shared_spans.rs`: how a console receives its own spans, and those of other machines.
 
+mod client;
 mod connection;
 mod outage;
 pub(super) mod settings;
@@ -20,7 +22,7 @@ use axum::body::Bytes;
 use http::HeaderMap;
 use opentelemetry_otlp::{
     ExporterBuildError, LogExporter, MetricExporter, Protocol, RetryPolicy, SpanExporter,
-    WithExportConfig, WithHttpConfig, WithTonicConfig,
+    WithExportConfig, WithHttpConfig,
 };
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::{self, BatchLogProcessor, SdkLoggerProvider};
@@ -29,10 +31,9 @@ use opentelemetry_sdk::trace::{self, BatchConfigBuilder, BatchSpanProcessor, Sdk
 use opentelemetry_semantic_conventions::resource::SERVICE_INSTANCE_ID;
 use tokio::sync::broadcast;
 use tokio::task::JoinSet;
-use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
 
-use self::connection::HttpClient;
+use self::client::Client;
+use self::connection::Link;
 use self::outage::{BackoffExporter, Outages};
 use self::settings::{Batching, Signal, number_or};
 use self::shared_spans::{BATCHES_LIMIT, SharedSpans};
@@ -76,9 +77,8 @@ impl Providers {
         let shared_spans = broadcast::Sender::new(BATCHES_LIMIT);
         let exporters = Exporters { environment, outages: Arc::default(), shared_spans };
         let traces = exporters.tracer_provider(role, common, connector, &resource)?;
-        let exporter = exporters.to_collector(Signal::Metrics, |link| match link {
-            Link::Grpc(grpc) => grpc.apply(MetricExporter::builder().with_tonic()).build(),
-            Link::Http(http) => http.apply(MetricExporter::builder().with_http()).build(),
+        let exporter = exporters.to_collector(Signal::Metrics, |client| {
+            using(MetricExporter::builder().with_http(), client).build()
         })?;
         let pushes_metrics = exporter.is_some();
         if let Some(exporter) = exporter {
@@ -87,9 +87,8 @@ impl Providers {
             metrics =
                 metrics.with_reader(reader.with_interval(Duration::from_millis(interval)).build());
         }
-        let exporter = exporters.to_collector(Signal::Logs, |link| match link {
-            Link::Grpc(grpc) => grpc.apply(LogExporter::builder().with_tonic()).build(),
-            Link::Http(http) => http.apply(LogExporter::builder().with_http()).build(),
+        let exporter = exporters.to_collector(Signal::Logs, |client| {
+            using(LogExporter::builder().with_http(), client).build()
         })?;
         let logs = exporter.map(|exporter| {
             let Batching { delay, queue_size, batch_size } = Batching::read(environment, "BLRP");
@@ -151,9 +150,8 @@ impl Exporters<'_> {
             Some(url) => Some(self.batched(self.to_console(url, connector)?)),
             None => None,
         };
-        let collector = self.to_collector(Signal::Traces, |link| match link {
-            Link::Grpc(grpc) => grpc.apply(SpanExporter::builder().with_tonic()).build(),
-            Link::Http(http) => http.apply(SpanExporter::builder().with_http()).build(),
+        let collector = self.to_collector(Signal::Traces, |client| {
+            using(SpanExporter::builder().with_http(), client).build()
         })?;
         if console.is_none() && collector.is_none() {
             return Ok(None);
@@ -182,94 +180,37 @@ impl Exporters<'_> {
     ) -> anyhow::Result<BackoffExporter<SpanExporter>> {
         let channel =
             connector.connect_lazily(url, CONSOLE_TIMEOUT).context("ENSEMBLE_CONSOLE_URL")?;
-        let channel = channel.into_inner();
-        let grpc = GrpcLink { channel, headers: HeaderMap::new(), timeout: CONSOLE_TIMEOUT };
-        let exporter = grpc.apply(SpanExporter::builder().with_tonic()).build()?;
-        let outages = self.outages.clone();
-        Ok(BackoffExporter::new(exporter, Signal::Traces, url.to_owned(), None, outages))
+        let link = Link::Grpc(channel.into_inner(), HeaderMap::new());
+        let client = Client::new(link, Signal::Traces, url.to_owned(), CONSOLE_TIMEOUT);
+        let exporter = using(SpanExporter::builder().with_http(), client.clone()).build()?;
+        Ok(BackoffExporter::new(exporter, client, self.outages.clone()))
     }
 
     /// Returns the exporter that `build` creates, or `None` if the signal has no collector.
     fn to_collector<E>(
         &self,
         signal: Signal,
-        build: impl FnOnce(Link) -> Result<E, ExporterBuildError>,
+        build: impl FnOnce(Client) -> Result<E, ExporterBuildError>,
     ) -> anyhow::Result<Option<BackoffExporter<E>>> {
         let Some(collector) = signal.collector(self.environment) else { return Ok(None) };
-        let collector = Arc::new(collector);
-        let timeout = collector.timeout;
         let url = &collector.url;
-        let client = collector.is_http.then(|| HttpClient::new(collector.clone()));
-        let link = match client.clone() {
-            Some(client) => Link::Http(HttpLink { client, url: url.to_string(), timeout }),
-            None => {
-                let channel = connection::grpc_channel(collector.clone());
-                Link::Grpc(GrpcLink { channel, headers: collector.headers.clone(), timeout })
-            }
-        };
-        let exporter = build(link).with_context(|| format!("exporting {}", signal.name()))?;
+        let timeout = collector.timeout;
         // The path differs between signals, and may contain a secret.
         let origin = url.scheme().zip(url.authority());
         let origin = origin.map(|(scheme, address)| format!("{scheme}://{address}"));
-        let outages = self.outages.clone();
-        Ok(Some(BackoffExporter::new(
-            exporter,
-            signal,
-            origin.unwrap_or_default(),
-            client,
-            outages,
-        )))
+        let client = Client::new(Link::to(collector), signal, origin.unwrap_or_default(), timeout);
+        let exporter = build(client.clone());
+        let exporter = exporter.with_context(|| format!("exporting {}", signal.name()))?;
+        Ok(Some(BackoffExporter::new(exporter, client, self.outages.clone())))
     }
 }
 
-/// How an exporter reaches its destination.
-enum Link {
-    Grpc(GrpcLink),
-    Http(HttpLink),
-}
-
-struct GrpcLink {
-    channel: Channel,
-    headers: HeaderMap,
-    timeout: Duration,
-}
-
-impl GrpcLink {
-    fn apply<B: WithExportConfig + WithTonicConfig>(self, builder: B) -> B {
-        let metadata = MetadataMap::from_headers(self.headers);
-        // The exporter adds the headers in the environment to every request, wherever it goes.
-        let replace_headers = move |mut request: tonic::Request<()>| {
-            *request.metadata_mut() = metadata.clone();
-            Ok(request)
-        };
-        builder
-            .with_protocol(Protocol::Grpc)
-            .with_channel(self.channel)
-            .with_interceptor(replace_headers)
-            .with_timeout(self.timeout)
-            .with_retry_policy(retry_once())
-    }
-}
-
-struct HttpLink {
-    client: HttpClient,
-    url: String,
-    timeout: Duration,
-}
-
-impl HttpLink {
-    fn apply<B: WithExportConfig + WithHttpConfig>(self, builder: B) -> B {
-        builder
-            .with_protocol(Protocol::HttpBinary)
-            .with_endpoint(self.url)
-            .with_http_client(self.client)
-            .with_timeout(self.timeout)
-            .with_retry_policy(retry_once())
-    }
-}
-
-/// The exporter's own retry waits for as long as an overloaded collector asks. `outage.rs` makes
-/// the further attempts, because a shutdown can't interrupt these.
-fn retry_once() -> RetryPolicy {
-    RetryPolicy::recommended().with_max_retries(1)
+/// Points an exporter at a client. The library only encodes and compresses, because its own
+/// transports hide throttling and partial success.
+fn using<B: WithExportConfig + WithHttpConfig>(builder: B, client: Client) -> B {
+    builder
+        .with_protocol(Protocol::HttpBinary)
+        .with_endpoint("http://collector")
+        .with_http_client(client)
+        .with_retry_policy(RetryPolicy::disabled())
 }

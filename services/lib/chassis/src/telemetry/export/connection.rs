@@ -3,14 +3,13 @@
 //! A collector is outside the cluster, so it never sees the cluster's own certificates.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use axum::body::Bytes;
-use http::header::{HOST, RETRY_AFTER};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HOST, TE};
 use http::uri::{Authority, PathAndQuery};
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response, Version};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -18,15 +17,18 @@ use opentelemetry_http::HttpError;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
+use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
+use tower::ServiceExt as _;
 
 use super::settings::{Certificates, Collector};
 use crate::client::channel::{Stream, connect_tcp};
 
-/// The maximum size of a collector's HTTP response, in bytes.
+/// The maximum size of a collector's response, in bytes.
 const RESPONSE_LIMIT: usize = 64 << 10;
+/// The bytes before a gRPC message: whether it is compressed, and its length.
+const GRPC_PREFIX: usize = 5;
 
 type Io = TokioIo<Box<dyn Stream>>;
 
@@ -90,90 +92,106 @@ async fn connect(collector: Arc<Collector>) -> anyhow::Result<Io> {
     Ok(TokioIo::new(Box::new(stream)))
 }
 
-/// Returns a gRPC channel that connects when it is first used, and reconnects when necessary.
-pub(super) fn grpc_channel(collector: Arc<Collector>) -> Channel {
-    // The connector ignores this address. Requests carry the origin instead.
-    let endpoint = Endpoint::from_static("http://collector").origin(collector.url.clone());
-    let endpoint = endpoint.connect_timeout(collector.timeout).timeout(collector.timeout);
-    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let connecting = connect(collector.clone());
-        async { connecting.await.map_err(|error| io::Error::other(format!("{error:#}"))) }
-    }))
-}
-
-/// An HTTP/1.1 client for one exporter, which sends one request at a time. Clones share the
-/// connection.
+/// How exports reach a destination. It connects when it is first used, and reconnects when
+/// necessary. Clones share the connection.
 #[derive(Clone, Debug)]
-pub(super) struct HttpClient {
-    collector: Arc<Collector>,
-    /// Exporters run on threads of the SDK, which cannot do asynchronous I/O.
-    runtime: Handle,
-    idle: Arc<Mutex<Option<SendRequest<Full<Bytes>>>>>,
-    /// See [`Self::temporary_failure`]. The exporter says only `network error`.
-    failure: Arc<Mutex<Option<(String, Duration)>>>,
+pub(super) enum Link {
+    /// With the headers of every request.
+    Grpc(Channel, HeaderMap),
+    /// With the idle connection. An exporter sends one request at a time.
+    Http(Arc<Collector>, Arc<Mutex<Option<SendRequest<Full<Bytes>>>>>),
 }
 
-impl HttpClient {
-    pub(super) fn new(collector: Arc<Collector>) -> Self {
-        let runtime = Handle::current();
-        Self { collector, runtime, idle: Arc::default(), failure: Arc::default() }
-    }
-
-    /// Returns why the last request failed, and its `Retry-After`, if OTLP allows a retry.
-    pub(super) fn temporary_failure(&self) -> Option<(String, Duration)> {
-        self.failure.lock().expect("not poisoned").clone()
-    }
-
-    async fn send(self, request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
-        let mut sender = self.sender().await?;
-        let (mut head, body) = request.into_parts();
-        let Collector { url, headers, .. } = &*self.collector;
-        // HTTP/1.1 has only the path in the request line.
-        head.uri = url.path_and_query().map_or("/", PathAndQuery::as_str).parse()?;
-        head.headers.insert(HOST, url.authority().map_or("", Authority::as_str).parse()?);
-        head.headers.extend(headers.clone());
-        let response = sender.send_request(Request::from_parts(head, Full::new(body))).await?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, RESPONSE_LIMIT).collect().await;
-        let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
-        *self.idle.lock().expect("not poisoned") = Some(sender);
-        Ok(Response::from_parts(head, body))
-    }
-
-    /// Returns the previous connection if it is still open, or else a new one.
-    async fn sender(&self) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-        let idle = self.idle.lock().expect("not poisoned").take();
-        if let Some(mut sender) = idle
-            && sender.ready().await.is_ok()
-        {
-            return Ok(sender);
+impl Link {
+    pub(super) fn to(collector: Collector) -> Self {
+        let collector = Arc::new(collector);
+        if collector.is_http {
+            return Self::Http(collector, Arc::default());
         }
-        let (sender, connection) = http1::handshake(connect(self.collector.clone()).await?).await?;
-        tokio::spawn(connection);
-        Ok(sender)
+        let headers = collector.headers.clone();
+        // The connector ignores this address. Requests carry the origin instead.
+        let endpoint = Endpoint::from_static("http://collector").origin(collector.url.clone());
+        let endpoint = endpoint.connect_timeout(collector.timeout).timeout(collector.timeout);
+        let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            let connecting = connect(collector.clone());
+            async { connecting.await.map_err(|error| io::Error::other(format!("{error:#}"))) }
+        }));
+        Self::Grpc(channel, headers)
+    }
+
+    /// Sends a request of OTLP/HTTP, or the same message to a gRPC `method`. The response of gRPC
+    /// has its trailers among the headers, and its message as the body.
+    pub(super) async fn send(
+        self,
+        method: &str,
+        request: Request<Bytes>,
+    ) -> anyhow::Result<Response<Bytes>> {
+        match self {
+            Self::Grpc(channel, headers) => {
+                let mut call = grpc_request(method, request)?;
+                call.headers_mut().extend(headers);
+                let response = collect(channel.oneshot(call).await?).await?;
+                Ok(response.map(|body| body.slice(GRPC_PREFIX.min(body.len())..)))
+            }
+            Self::Http(collector, idle) => {
+                let mut sender = idle.lock().expect("not poisoned").take();
+                if let Some(open) = &mut sender
+                    && open.ready().await.is_err()
+                {
+                    sender = None;
+                }
+                let mut sender = match sender {
+                    Some(sender) => sender,
+                    None => {
+                        let io = connect(collector.clone()).await?;
+                        let (sender, connection) = http1::handshake(io).await?;
+                        tokio::spawn(connection);
+                        sender
+                    }
+                };
+                let request = http_request(&collector, request)?;
+                let response = collect(sender.send_request(request).await?).await?;
+                *idle.lock().expect("not poisoned") = Some(sender);
+                Ok(response)
+            }
+        }
     }
 }
 
-#[tonic::async_trait]
-impl opentelemetry_http::HttpClient for HttpClient {
-    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let timeout = self.collector.timeout;
-        let sending = self.clone().send(request);
-        let result = self.runtime.spawn(async move {
-            let result = tokio::time::timeout(timeout, sending).await;
-            result.with_context(|| format!("the collector did not respond within {timeout:?}"))?
-        });
-        let result = result.await?;
-        let failure = match result.as_ref().map(Response::status) {
-            Ok(status) => matches!(status.as_u16(), 429 | 502..=504).then(|| status.to_string()),
-            Err(error) => Some(format!("{error:#}")),
-        };
-        let header = result.as_ref().ok().and_then(|response| response.headers().get(RETRY_AFTER));
-        let seconds = header.and_then(|value| value.to_str().ok()?.parse().ok());
-        let retry_after = Duration::from_secs(seconds.unwrap_or(0));
-        *self.failure.lock().expect("not poisoned") = failure.map(|reason| (reason, retry_after));
-        Ok(result?)
+fn http_request(
+    Collector { url, headers, .. }: &Collector,
+    request: Request<Bytes>,
+) -> anyhow::Result<Request<Full<Bytes>>> {
+    let (mut head, body) = request.into_parts();
+    // HTTP/1.1 has only the path in the request line.
+    head.uri = url.path_and_query().map_or("/", PathAndQuery::as_str).parse()?;
+    head.headers.insert(HOST, url.authority().map_or("", Authority::as_str).parse()?);
+    head.headers.extend(headers.clone());
+    Ok(Request::from_parts(head, Full::new(body)))
+}
+
+/// Drops the headers of `request`, which has those in the environment wherever it goes.
+fn grpc_request(method: &str, request: Request<Bytes>) -> anyhow::Result<Request<Body>> {
+    let encoding = request.headers().get(CONTENT_ENCODING);
+    let length = u32::try_from(request.body().len())?.to_be_bytes();
+    let frame = [&[u8::from(encoding.is_some())][..], &length, request.body()].concat();
+    let mut call = Request::post(method).version(Version::HTTP_2);
+    if let Some(encoding) = encoding {
+        call = call.header("grpc-encoding", encoding);
     }
+    let call = call.header(CONTENT_TYPE, "application/grpc").header(TE, "trailers");
+    Ok(call.body(Body::new(Full::<Bytes>::from(frame)))?)
+}
+
+async fn collect<B>(response: Response<B>) -> anyhow::Result<Response<Bytes>>
+where
+    B: hyper::body::Body<Error: Into<HttpError>>,
+{
+    let (mut head, body) = response.into_parts();
+    let body = Limited::new(body, RESPONSE_LIMIT).collect().await;
+    let body = body.map_err(anyhow::Error::from_boxed)?;
+    head.headers.extend(body.trailers().cloned().unwrap_or_default());
+    Ok(Response::from_parts(head, body.to_bytes()))
 }
 
 #[cfg(test)]

@@ -17,8 +17,7 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::connection::HttpClient;
-use super::settings::Signal;
+use super::client::{Client, Failure};
 use crate::client::Backoff;
 
 /// The delay stays short, because the queue may be full, and then new traces lose spans until the
@@ -26,9 +25,6 @@ use crate::client::Backoff;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// How long one batch is retried.
 const RETRY_LIMIT: Duration = Duration::from_secs(300);
-/// The gRPC failures that are worth retrying. The exporter reports them only as text.
-const TEMPORARY_ERRORS: [&str; 5] =
-    ["Unavailable", "Cancelled", "DeadlineExceeded", "Aborted", "transport error"];
 
 /// What all exporters of a process share.
 #[derive(Debug, Default)]
@@ -74,10 +70,7 @@ impl Outages {
 #[derive(Debug)]
 pub(super) struct BackoffExporter<E> {
     exporter: E,
-    signal: Signal,
-    /// The scheme, host and port of the destination.
-    url: String,
-    http_client: Option<HttpClient>,
+    client: Client,
     outages: Arc<Outages>,
     /// When the exports began to fail. Each signal has its own time, because a backend such as
     /// Jaeger accepts only one of them.
@@ -85,14 +78,8 @@ pub(super) struct BackoffExporter<E> {
 }
 
 impl<E> BackoffExporter<E> {
-    pub(super) fn new(
-        exporter: E,
-        signal: Signal,
-        url: String,
-        http_client: Option<HttpClient>,
-        outages: Arc<Outages>,
-    ) -> Self {
-        Self { exporter, signal, url, http_client, outages, failing_since: Mutex::default() }
+    pub(super) fn new(exporter: E, client: Client, outages: Arc<Outages>) -> Self {
+        Self { exporter, client, outages, failing_since: Mutex::default() }
     }
 
     /// Exports a batch, and retries it while the destination is unavailable. Always returns `Ok`,
@@ -113,10 +100,10 @@ impl<E> BackoffExporter<E> {
             self.outages.wait_unless_stopping(retry_after.clamp(backoff.next_delay(), RETRY_LIMIT));
         }
         let failing_since = self.failing_since.lock().expect("not poisoned").take();
-        if self.outages.clear(&self.url)
+        if self.outages.clear(&self.client.url)
             && let Some(outage) = failing_since.map(|since| since.elapsed())
         {
-            info!(url = %self.url, ?outage, "exporting {} again", self.signal.name());
+            info!(url = %self.client.url, ?outage, "exporting {} again", self.client.signal.name());
         }
         Ok(())
     }
@@ -124,24 +111,19 @@ impl<E> BackoffExporter<E> {
     /// Logs the first failure of an outage. If a retry may succeed, returns how long the
     /// destination has asked us to wait.
     fn on_failure(&self, error: String, started: Instant) -> Option<Duration> {
-        let temporary = match &self.http_client {
-            Some(client) => client.temporary_failure(),
-            None => TEMPORARY_ERRORS
-                .iter()
-                .any(|text| error.contains(text))
-                .then(|| (error.clone(), Duration::ZERO)),
-        };
+        let unsent = Failure { reason: error, retry_after: None };
+        let Failure { reason: error, retry_after } = self.client.take_failure().unwrap_or(unsent);
+        let url = &self.client.url;
+        let signal = self.client.signal.name();
         let mut failing_since = self.failing_since.lock().expect("not poisoned");
-        if failing_since.is_none() && self.outages.add(&self.url) {
-            let signal = self.signal.name();
-            let url = &self.url;
-            match &temporary {
-                Some((error, _)) => warn!(%url, %error, "cannot export {signal}; retrying"),
+        if failing_since.is_none() && self.outages.add(url) {
+            match retry_after {
+                Some(_) => warn!(%url, %error, "cannot export {signal}; retrying"),
                 None => warn!(%url, %error, "cannot export {signal}; dropping what is rejected"),
             }
         }
         failing_since.get_or_insert(started);
-        temporary.map(|(_, retry_after)| retry_after)
+        retry_after
     }
 }
 
