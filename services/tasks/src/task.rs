@@ -325,7 +325,8 @@ pub enum State {
     Failed,
     /// The task was cancelled, or a task that it depends on did not succeed.
     Cancelled,
-    /// The task can run at most once, and it was interrupted or its worker is gone.
+    /// The outcome is unknown. Either the task can run at most once and was interrupted or lost
+    /// its worker, or it went to a legacy worker.
     Lost,
 }
 

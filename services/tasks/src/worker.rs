@@ -201,12 +201,7 @@ impl Worker {
         (worker, view)
     }
 
-    /// Works until shutdown is requested and no task is left.
-    pub(crate) async fn run(
-        mut self,
-        connector: chassis::client::channel::Connector,
-        mut shutdown: Shutdown,
-    ) -> anyhow::Result<()> {
+    async fn open_session_file(&mut self) -> anyhow::Result<()> {
         let mut path = self.config.session_file.clone();
         let opened = if self.config.numbers_session_file {
             SessionFile::open_numbered(&mut path).await
@@ -227,6 +222,16 @@ impl Worker {
                 warn!(%file, %error, "cannot use the session file for crash recovery");
             }
         }
+        Ok(())
+    }
+
+    /// Works until shutdown is requested and no task is left.
+    pub(crate) async fn run(
+        mut self,
+        connector: chassis::client::channel::Connector,
+        mut shutdown: Shutdown,
+    ) -> anyhow::Result<()> {
+        self.open_session_file().await?;
         let mut backoff = RECONNECT_BACKOFF;
         let mut delay = Duration::ZERO;
         let running = Stopwatch::start();

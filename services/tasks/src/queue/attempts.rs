@@ -322,8 +322,7 @@ impl Transaction<'_> {
             return Ok(0);
         }
         let succeed = sql!(
-            "UPDATE tasks SET state = {SUCCEEDED}, finished_at = $3,
-                exit_code = CASE WHEN reason = '{SENT}' THEN -1 ELSE 0 END
+            "UPDATE tasks SET state = {SUCCEEDED}, finished_at = $3, exit_code = 0
              WHERE session = $2 AND state = {RUNNING} AND (id, attempt) IN
                 (SELECT CAST(value ->> 0 AS BIGINT), CAST(value ->> 1 AS BIGINT) FROM json_each($1))
              RETURNING {FINISHED}",
@@ -364,6 +363,9 @@ impl Transaction<'_> {
         let spec = parse_spec(&row.get::<String, _>("spec"))?;
         if result.cancelled || flag(&row, "is_cancelled") {
             return self.finish(task, State::Cancelled, "cancelled").await;
+        }
+        if reason == SENT {
+            return self.finish(task, State::Lost, reason).await;
         }
         if failures >= i64::from(spec.attempts) {
             return self.finish(task, State::Failed, reason).await;

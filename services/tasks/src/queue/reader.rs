@@ -157,7 +157,8 @@ impl Reader {
                 ELSE 0 END AS awaited_task,
                 coalesce((SELECT min(holder.id) FROM {HOLDERS}
                     WHERE tasks.state = {AWAITS_TURN} AND holder.schedule = tasks.schedule
-                    OR tasks.state = {AWAITS_LIMIT} AND holder.concurrency_key = tasks.concurrency_key
+                    OR tasks.state = {AWAITS_LIMIT}
+                        AND holder.concurrency_key = tasks.concurrency_key
                 ), 0) AS lost_task
              FROM tasks WHERE id IN {IDS}",
             list(queued.keys())

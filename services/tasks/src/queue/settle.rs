@@ -18,7 +18,7 @@ use crate::database::state::{
     AWAITS_LIMIT, AWAITS_TURN, CANCELLED, FAILED, IS_UNBLOCKED, IS_UNFINISHED, LOST, READY,
     RUNNING, SUCCEEDED, WAITING,
 };
-use crate::task::State;
+use crate::task::{SENT, State};
 
 /// The columns that make a [`FinishedTask`]. Only a failure needs the command.
 pub(super) const FINISHED: &str = formatcp!(
@@ -259,13 +259,14 @@ impl Transaction<'_> {
         let row = self.fetch_first(sql!(update, parent, count)).await?;
         let Some(row) = row.filter(|row| row.get::<i64, _>("pending") == 0) else { return Ok(()) };
         let failed = formatcp!(
-            "SELECT count(*) AS failed FROM tasks
-             WHERE parent = $1 AND parent <> 0 AND state <> {SUCCEEDED}"
+            "SELECT count(*) AS failed, count(CASE WHEN reason = '{SENT}' THEN 1 END) AS sent
+             FROM tasks WHERE parent = $1 AND parent <> 0 AND state <> {SUCCEEDED}"
         );
-        let failed: i64 = self.fetch(sql!(failed, parent)).await?[0].get("failed");
-        let (state, reason) = match failed {
+        let counts = &self.fetch(sql!(failed, parent)).await?[0];
+        let (state, reason) = match counts.get::<i64, _>("failed") {
             0 => (State::Succeeded, String::new()),
             _ if flag(&row, "is_cancelled") => (State::Cancelled, "cancelled".to_owned()),
+            failed if failed == counts.get::<i64, _>("sent") => (State::Lost, SENT.to_owned()),
             1 => (State::Failed, "it did not succeed on 1 worker".to_owned()),
             failed => (State::Failed, format!("it did not succeed on {failed} workers")),
         };

@@ -1,7 +1,6 @@
 //! `core.NodeService` from the original spec (`docs/origin.md`), which serves legacy workers. These
 //! workers always get broadcast tasks, and also get untargeted tasks while no native worker is
-//! connected. Legacy workers never report back, so a task finishes without an exit code as soon as
-//! it is sent.
+//! connected. Legacy workers never report back, so a task ends as `lost` as soon as it is sent.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -85,11 +84,7 @@ impl Service {
                 if commands.send(Ok(command)).await.is_err() {
                     return Ok(());
                 }
-                AttemptResult {
-                    exit_code: Some(0),
-                    reason: SENT.into(),
-                    ..AttemptResult::default()
-                }
+                AttemptResult { reason: SENT.into(), ..AttemptResult::default() }
             }
         };
         let input = (session.to_owned(), attempt_id, result);

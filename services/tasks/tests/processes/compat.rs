@@ -42,7 +42,7 @@ async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected()
     let argv = vec!["echo".into(), "a b".into()];
     let all = tasks.submit(Spec { argv, target: Target::All, ..Spec::default() }).await.unwrap();
     assert_eq!(next(&mut commands).await, "echo 'a b'");
-    cluster.until(all, |task| task.state == State::Succeeded).await;
+    cluster.until(all, |task| task.state == State::Lost).await;
 
     tasks.drain("worker-1", false).await.unwrap();
     cluster.workers.kill(0);
@@ -51,7 +51,7 @@ async fn legacy_worker_receives_bare_commands_while_no_native_one_is_connected()
     let bare = tasks.submit(shell_command("echo hello world")).await.unwrap();
     assert_eq!(next(&mut commands).await, "echo hello world");
     let sent = cluster.until(bare, |task| task.state.is_final()).await;
-    assert_eq!((&*sent.reason, sent.exit_code), ("sent", None));
+    assert_eq!((sent.state, &*sent.reason, sent.exit_code), (State::Lost, "sent", None));
     assert_eq!(tasks.show(with_directory).await.unwrap().task.state, State::Queued);
     cluster.shell().fail("run -- true", 1).await;
 }

@@ -55,10 +55,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             "A master and a worker must return, with a database that is not lost or rolled back; a \
              task fails after 20 lost workers; results expire after 7 days",
         ),
-        (
-            "tasks/really-ran",
-            "A legacy worker reports nothing, so its tasks end when they are sent",
-        ),
+        ("tasks/really-ran", "A legacy worker reports nothing, so its tasks end as lost"),
         (
             "tasks/no-needless-retry",
             "A worker counts as lost when it stops or its lease ends; --attempts, `retry` and a \

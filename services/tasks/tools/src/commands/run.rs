@@ -149,7 +149,7 @@ fn exit_status(task: &Task) -> Result<(), Failure> {
     // Exit codes of Windows have 32 bits.
     let code = exit_code.map_or(1, |code| u8::try_from(code).unwrap_or(u8::MAX)).max(1);
     match state {
-        State::Succeeded if reason == SENT => Err(Failure::silent(1)),
+        _ if reason == SENT => Err(Failure::silent(1)),
         State::Succeeded => Ok(()),
         State::Cancelled => Err(Failure::new(format!("task {id}: {reason}")).code(INTERRUPTED)),
         State::Queued | State::Running | State::Failed | State::Lost => Err(match &**reason {

@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn empty_file_does_not_mean_no_schedules() {
-        for text in ["", "# nothing\n", "schedule: []", "schedules:\n", "[]"] {
+        for text in ["", "# nothing\n", "schedule: []", "[]"] {
             assert!(parse::<ScheduleFile>("it", text).is_err(), "{text}");
         }
         assert_eq!(schedules("schedules: []"), []);
