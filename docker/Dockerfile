@@ -47,6 +47,7 @@ FROM ${RUN_BASE}
 # Empty directories. A new volume at such a path gets its owner.
 COPY --from=programs --chown=65532:65532 /data /data
 COPY --from=programs --chown=65532:65532 /data /secrets
+COPY --from=programs --chown=65532:65532 /data /worker-secrets
 COPY --from=programs /libraries /
 # Declared late, so that all roles share the layers above.
 ARG ROLE

@@ -5,7 +5,7 @@
 #
 # In containers, requests need the token that the master generates:
 #
-#   export TASKS_TOKEN=$(docker compose -p ensemble exec -T tasks-worker-1 cat /secrets/token)
+#   export TASKS_TOKEN=$(docker compose -p ensemble cp tasks-master:/secrets/token - | tar -xOf -)
 #   curl localhost:9092/tasks -H "Authorization: Bearer $TASKS_TOKEN" --json '{"cmd":"echo hi"}'
 name: ensemble
 include: [../../docker/shared.yaml]
@@ -15,17 +15,16 @@ x-sizes:
   tasks: { nodes: { tasks-worker: 20600 }, max: 16 }
 
 x-environment: &environment
-  # Anyone with the token can run commands. If none is set, a master in a container generates one in
-  # this file. Under `ensemble up`, the processes trust only their own user instead.
-  TASKS_TOKEN: ${TASKS_TOKEN:-}
-  TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}
-  TASKS_OTHER_USERS: ${TASKS_OTHER_USERS:-off}
-  # Without these, the workers use TASKS_TOKEN.
+  # Only the master and the workers see this volume, and commands cannot read it.
   TASKS_WORKER_TOKEN: ${TASKS_WORKER_TOKEN:-}
-  TASKS_WORKER_TOKEN_FILE: ${TASKS_WORKER_TOKEN_FILE:-}
+  TASKS_WORKER_TOKEN_FILE: ${TASKS_WORKER_TOKEN_FILE:-/worker-secrets/token}
 
 x-master-environment: &master-environment
   <<: *environment
+  # Anyone with this token can run commands. A master in a container generates the tokens that are
+  # not set. Under `ensemble up`, the processes trust only their own user instead.
+  TASKS_TOKEN: ${TASKS_TOKEN:-}
+  TASKS_TOKEN_FILE: ${TASKS_TOKEN_FILE:-/secrets/token}
   TASKS_DATABASE: ${TASKS_DATABASE:-/data/tasks.db}
   TASKS_LEASE_MS: ${TASKS_LEASE_MS:-}
   TASKS_READ_TOKEN: ${TASKS_READ_TOKEN:-}
@@ -40,8 +39,6 @@ x-worker-environment: &worker-environment
   TASKS_MASTERS: ${TASKS_MASTERS:-tasks-master:${TASKS_MASTER_PORT:-50061}}
   # By default, a task may run any program, including the shell.
   TASKS_PROGRAMS: ${TASKS_PROGRAMS:-}
-  # A worker that has its own token does not get the clients' token.
-  TASKS_TOKEN: ${TASKS_WORKER_TOKEN:-${TASKS_TOKEN:-}}
   # For containers, add the directory and the listed variables in compose.override.yaml.
   TASKS_SECRETS_DIRECTORY: ${TASKS_SECRETS_DIRECTORY:-}
   TASKS_VARIABLES: ${TASKS_VARIABLES:-}
@@ -64,8 +61,7 @@ x-worker: &worker
   tmpfs: ["/tmp:uid=65532,exec"]
   mem_limit: ${MEMORY_LIMIT:-4g}
   pids_limit: 1000
-  # The orphans of commands need a parent that reaps them.
-  init: true
+  # No `init`: the worker reaps orphans itself, and commands could read an init's environment.
 
 services:
   tasks-master:
@@ -76,7 +72,7 @@ services:
     ports:
       - "127.0.0.1:${TASKS_MASTER_PORT:-50061}:${TASKS_MASTER_PORT:-50061}"
       - "127.0.0.1:${TASKS_REST_PORT:-9092}:${TASKS_REST_PORT:-9092}"
-    volumes: ["tasks:/data", "secrets:/secrets"]
+    volumes: ["tasks:/data", "secrets:/secrets", "worker-secrets:/worker-secrets"]
     environment:
       <<: *master-environment
       TASKS_ID: master
@@ -89,7 +85,7 @@ services:
     build: { args: { ROLE: task-worker, RUN_BASE: tools } }
     hostname: tasks-worker-1
     ports: ["127.0.0.1:${TASKS_WORKER_1_PORT:-50062}:${TASKS_WORKER_1_PORT:-50062}"]
-    volumes: ["tasks-worker-1:/data", "secrets:/secrets:ro"]
+    volumes: ["tasks-worker-1:/data", "worker-secrets:/worker-secrets:ro"]
     environment:
       <<: *worker-environment
       TASKS_ID: worker-1
@@ -99,7 +95,7 @@ services:
     <<: *worker
     hostname: tasks-worker-2
     ports: ["127.0.0.1:${TASKS_WORKER_2_PORT:-50063}:${TASKS_WORKER_2_PORT:-50063}"]
-    volumes: ["tasks-worker-2:/data", "secrets:/secrets:ro"]
+    volumes: ["tasks-worker-2:/data", "worker-secrets:/worker-secrets:ro"]
     environment:
       <<: *worker-environment
       TASKS_ID: worker-2
@@ -109,7 +105,7 @@ services:
     <<: *worker
     hostname: tasks-worker-3
     ports: ["127.0.0.1:${TASKS_WORKER_3_PORT:-50064}:${TASKS_WORKER_3_PORT:-50064}"]
-    volumes: ["tasks-worker-3:/data", "secrets:/secrets:ro"]
+    volumes: ["tasks-worker-3:/data", "worker-secrets:/worker-secrets:ro"]
     environment:
       <<: *worker-environment
       TASKS_ID: worker-3
@@ -122,7 +118,7 @@ services:
     image: localhost/ensemble/task-master:dev
     hostname: tasks-master-2
     ports: ["127.0.0.1:${TASKS_MASTER_2_PORT:-50065}:${TASKS_MASTER_2_PORT:-50065}"]
-    volumes: ["secrets:/secrets"]
+    volumes: ["secrets:/secrets", "worker-secrets:/worker-secrets"]
     environment:
       <<: *master-environment
       TASKS_ID: master-2
@@ -143,4 +139,10 @@ services:
     image: localhost/ensemble/console:${CONSOLE_SYSTEMS:-tasks}
 
 # The data remains until `docker compose down --volumes`. The volume `secrets` is in shared.yaml.
-volumes: { tasks: {}, tasks-worker-1: {}, tasks-worker-2: {}, tasks-worker-3: {}, postgres: {} }
+volumes:
+  tasks:
+  tasks-worker-1:
+  tasks-worker-2:
+  tasks-worker-3:
+  worker-secrets:
+  postgres:

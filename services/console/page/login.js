@@ -1,6 +1,6 @@
 // Prompts for the token when the console requires one.
 
-import { fetchJson, logIn } from "/page/http.js";
+import { logIn } from "/page/http.js";
 import { byId, setText } from "/page/dom.js";
 
 /** The login dialog; `done` is called after a successful login. */
@@ -36,15 +36,8 @@ export function login(done) {
 
   return {
     takeFromAddress,
-    async open() {
-      if (dialog.open) return;
-      dialog.showModal();
-      const session = await fetchJson("/session").catch(() => null);
-      const isForeign = session?.of_another_user === true;
-      byId("login-other-user").hidden = !isForeign;
-      setText(byId("login-title"), isForeign ? "Not your cluster" : "Log in");
-      for (const part of [byId("login-hint"), token.parentElement, byId("login-submit")])
-        part.hidden = isForeign;
+    open() {
+      if (!dialog.open) dialog.showModal();
     },
   };
 }

@@ -40,7 +40,7 @@ chassis::settings! {
         traces: String = "127.0.0.1:4317",
         /// The login token. If unset, the console generates one at each start and logs it. No login
         /// is needed if the console listens on loopback and has neither TLS nor a system's token or
-        /// key; under `ensemble up`, it then serves only the user who started it.
+        /// key. On Linux, it then serves only the user who started it.
         token: Option<String> = "",
         /// How much memory the history may use, in MiB. The history covers ten minutes at most.
         history_mib: usize = "8" in 1..=1024,
@@ -107,9 +107,6 @@ pub fn has_secret(settings: &Environment) -> bool {
 fn login(settings: &ConsoleSettings, address: SocketAddr, has_secret: bool) -> Login {
     if settings.token.is_some() || has_secret || !address.ip().is_loopback() {
         Login::Everybody
-    } else if settings.supervisor.is_some() {
-        // A visitor could start tasks, and so run commands as the user of `ensemble up`.
-        Login::OtherUsers
     } else {
         Login::Nobody
     }
@@ -133,8 +130,7 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
     let token = settings.token.clone().unwrap_or_else(chassis::secret);
     let page = page_url(chassis.address, secure);
     match (login, &settings.token) {
-        // The log may be on a projector, so other users get in only with CONSOLE_TOKEN.
-        (Login::Nobody | Login::OtherUsers, _) => tracing::info!("the page is at {page}"),
+        (Login::Nobody, _) => tracing::info!("the page is at {page}"),
         (Login::Everybody, None) => {
             tracing::info!(target: PRIVATE_TARGET, "the page is at {page}#token={token}");
         }
@@ -155,8 +151,8 @@ async fn start(chassis: Chassis) -> anyhow::Result<()> {
         tokio::spawn(watch_supervisor(socket, statuses));
     }
     let mut services = Services::default().with_pages(web::pages(&console));
-    if login == Login::OtherUsers {
-        services = services.marking_other_users();
+    if login == Login::Everybody {
+        services = services.with_token_check(|path| !path.starts_with("/opentelemetry."));
     }
     services =
         services.with_second_listener("OTLP", settings.otlp_address()?, None, console.receiver());
@@ -236,19 +232,17 @@ mod tests {
 
     #[test]
     fn token_is_required_outside_loopback_and_with_a_secret() {
-        let who = |address: &str, variable: &str, supervisor: Option<&str>| {
+        let who = |address: &str, variable: &str| {
             let variables = [(variable.to_owned(), "x".to_owned())].into_iter().collect();
-            let supervisor = supervisor.map(str::to_owned);
-            let settings = ConsoleSettings { supervisor, ..listening_on(address) };
+            let settings = listening_on(address);
             login(&settings, settings.check().unwrap(), has_secret(&variables))
         };
-        assert_eq!(who("127.0.0.1:8080", "GITHUB_TOKEN", None), Login::Nobody);
-        assert_eq!(who("127.0.0.1:8080", "HOME", Some("control")), Login::OtherUsers);
+        assert_eq!(who("127.0.0.1:8080", "GITHUB_TOKEN"), Login::Nobody);
         for variable in ["TASKS_TOKEN", "TASKS_TOKEN_FILE", "TRANSFER_KEY", "ENSEMBLE_TLS_DIR"] {
-            assert_eq!(who("127.0.0.1:8080", variable, Some("control")), Login::Everybody);
+            assert_eq!(who("127.0.0.1:8080", variable), Login::Everybody);
         }
         for address in ["0.0.0.0:8080", "10.0.0.1:8080"] {
-            assert_eq!(who(address, "HOME", None), Login::Everybody, "{address}");
+            assert_eq!(who(address, "HOME"), Login::Everybody, "{address}");
         }
         let short = ConsoleSettings { token: Some("short".into()), ..listening_on("0.0.0.0:8080") };
         let error = short.check().expect_err("a short token");

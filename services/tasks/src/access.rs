@@ -1,5 +1,5 @@
 //! Access control. A master runs any command that a client sends, so it requires a bearer token.
-//! The exception is a master that listens only on loopback, which can instead accept only clients
+//! The exception is a master that listens only on loopback, where the chassis admits only clients
 //! that run as its own user. If a token is set, even that master requires it. Workers and readers
 //! can have separate, limited tokens.
 
@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::Environment;
 use chassis::advice::{self, Runtime};
 use chassis::platform::lists_connections;
-use chassis::{Environment, OtherUser};
 use subtle::ConstantTimeEq as _;
 use tempfile::NamedTempFile;
 
@@ -170,29 +170,13 @@ impl Access {
     }
 }
 
-/// Rejects a request that the chassis has marked as coming from another user.
-pub(crate) fn check_user(other: Option<&OtherUser>) -> Result<(), Denial> {
-    match other {
-        Some(OtherUser) => Err(Denial::Forbidden(
-            "this master belongs to another user; start your own with `ensemble up tasks`, or ask \
-             its owner to share it by setting TASKS_TOKEN",
-        )),
-        None => Ok(()),
-    }
-}
-
-/// Whether a master with these settings requires neither a token nor a certificate.
-pub(crate) fn is_open(settings: &Environment) -> bool {
+/// Returns the warning for a master that every local user can use.
+pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
     let has_token = settings.get("TASKS_TOKEN").or(settings.get("TASKS_TOKEN_FILE")).is_some();
     let has_tls = settings.get("ENSEMBLE_TLS_DIR").is_some()
         && settings.get("ENSEMBLE_TLS_OPTIONAL") != Some("on");
-    !has_token && !has_tls
-}
-
-/// Returns the warning for a master that every local user can use.
-pub(crate) fn warning(settings: &Environment) -> Option<&'static str> {
-    let is_for_owner = settings.get("TASKS_OTHER_USERS") == Some("off") && lists_connections();
-    (is_open(settings) && !is_for_owner).then_some(
+    let is_for_owner = settings.get("ENSEMBLE_OTHER_USERS") != Some("on") && lists_connections();
+    (!has_token && !has_tls && !is_for_owner).then_some(
         "Every local user of this machine can run commands as you; set TASKS_TOKEN to prevent it",
     )
 }
@@ -204,8 +188,8 @@ static MISSING_TOKEN: LazyLock<String> = LazyLock::new(|| {
     match advice::runtime() {
         Runtime::ByHand { .. } | Runtime::Supervisor { .. } => required.to_owned(),
         Runtime::Compose { project } => format!(
-            "{required}; get it with `export TASKS_TOKEN=$(docker compose -p {project} exec -T \
-             tasks-worker-1 cat /secrets/token)`"
+            "{required}; get it with `export TASKS_TOKEN=$(docker compose -p {project} cp \
+             tasks-master:/secrets/token - | tar -xOf -)`"
         ),
         Runtime::Kubernetes => format!(
             "{required}; get it with `export TASKS_TOKEN=$(kubectl get secret tasks --output \

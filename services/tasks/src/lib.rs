@@ -20,6 +20,7 @@
 //! or loses its lease. This way, a task may run again, but never twice at the same time.
 
 mod access;
+mod cgroup;
 pub mod client;
 mod database;
 mod master;

@@ -23,7 +23,7 @@ use chassis::client::channel::is_loopback;
 use chassis::telemetry::{Telemetry, record_http_requests};
 
 use self::problem::Problem;
-use crate::access::{Access, Denial, Right, check_user};
+use crate::access::{Access, Denial, Right};
 use crate::master::Master;
 use crate::task::SPEC_LIMIT;
 
@@ -145,7 +145,7 @@ async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response
         return Problem::new(StatusCode::FORBIDDEN, reason).into_response();
     }
     let right = if is_read(&request) { Right::Read } else { Right::Submit };
-    match check_user(request.extensions().get()).and(api.authorize(headers, right)) {
+    match api.authorize(headers, right) {
         Ok(()) => next.run(request).await,
         Err(Denial::Unauthenticated(reason)) => {
             let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];

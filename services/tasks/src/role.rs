@@ -10,6 +10,7 @@ use chassis::{Chassis, Environment, Role, Services, Settings as _, advice};
 use tokio::task::JoinSet;
 
 use crate::access::{self, Access, TokenSource};
+use crate::cgroup;
 use crate::database::Database;
 use crate::master::{self, Master, Metrics};
 use crate::notifier::Notifier;
@@ -22,6 +23,8 @@ const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 const WORKER_ADDRESS: &str = "127.0.0.1:50052";
 /// How many bytes of an attempt's output a worker prints. The master stores the rest.
 const PRINT_LIMIT: usize = 8 << 10;
+/// Where a container mounts the generated token of workers, which is hidden from commands.
+const TOKEN_VOLUME: &str = "/worker-secrets";
 
 chassis::settings! {
     /// The settings of a master.
@@ -51,9 +54,6 @@ chassis::settings! {
         read_token: Option<String> = "",
         /// A file containing the read-only token. It works like TASKS_TOKEN_FILE.
         read_token_file: Option<String> = "",
-        /// Accept requests from other users of this machine when there is neither a token nor TLS.
-        /// `ensemble up` turns this off. Only Linux can tell users apart.
-        other_users: bool = "on",
         /// How long a worker keeps running its tasks without hearing from a master, in
         /// milliseconds. A silent worker's tasks are reassigned shortly after that. If you shorten
         /// the lease, each worker adopts the new value when it restarts.
@@ -93,9 +93,6 @@ chassis::settings! {
         worker_token: Option<String> = "",
         /// A file containing the worker token. It works like TASKS_TOKEN_FILE.
         worker_token_file: Option<String> = "",
-        /// Accept a master on loopback even if it belongs to another user. `ensemble up` turns this
-        /// off. Only Linux can tell users apart.
-        other_users: bool = "on",
         /// A directory with one file for each secret that tasks can request with `--secret`.
         secrets_directory: Option<String> = "",
         /// The environment variables to pass on to every command, as `NAME,…`. HOME, PATH and a few
@@ -120,7 +117,9 @@ chassis::settings! {
         stop_ms: u64 = "5000",
         /// How much of a task's output is kept, in KiB. Longer output loses its middle part.
         output_kib: usize = "10240",
-        /// The memory limit for each of a command's processes, in MiB.
+        /// The memory limit for each of a command's processes, in MiB. There is none by default,
+        /// except in a container that is killed as a whole when its memory runs out, as in
+        /// Kubernetes. There, the default is three quarters of the container's limit.
         memory_mib: Option<u64> = "",
         /// The maximum number of processes that the worker's user may have. It has no effect on
         /// root.
@@ -198,7 +197,6 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     if let Some(notifier) = notifier {
         background.spawn(notifier.run(master.clone()));
     }
-    let is_for_owner = !settings.other_users && access::is_open(&chassis.environment);
     let access = Arc::new(access);
     let shutdown = chassis.shutdown.clone();
     let network = chassis.faults.network();
@@ -208,12 +206,9 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     let rest =
         rest::routes(master.clone(), access.clone(), chassis.shutdown.clone(), &chassis.telemetry);
     let explained = master.clone();
-    let mut services = service
+    let services = service
         .services(access, rest_address, rest)
         .explained_by(move || std::future::ready(explained.waiting()));
-    if is_for_owner {
-        services = services.marking_other_users();
-    }
     tokio::select! {
         served = chassis.serve_view(&settings.id, services, move || master.view()) => served,
         // They stop only if they panic.
@@ -304,12 +299,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
         advice::start("tasks-master", "task-master")
     );
     let services = Services::default().ready_while(is_ready, waiting);
-    let connector = if settings.other_users {
-        chassis.connector.clone()
-    } else {
-        chassis.connector.to_own_user()
-    };
-    let work = worker.run(connector, chassis.shutdown.clone());
+    let work = worker.run(chassis.connector.clone(), chassis.shutdown.clone());
     let view = move || view.lock().expect("no holder panics").clone();
     chassis.serve_view_beside(&name, services, view, work).await
 }
@@ -344,6 +334,8 @@ fn limits(settings: &WorkerSettings, chassis: &Chassis) -> anyhow::Result<Limits
     if let Some(path) = secrets.as_ref().filter(|path| !path.is_dir()) {
         bail!("TASKS_SECRETS_DIRECTORY must be a directory, but {} is not one", path.display());
     }
+    let memory = settings.memory_mib.map(|mebibytes| mebibytes << 20);
+    let token_file = PathBuf::from(settings.worker_token_file.clone().unwrap_or_default());
     Ok(Limits {
         environment,
         secrets,
@@ -354,8 +346,9 @@ fn limits(settings: &WorkerSettings, chassis: &Chassis) -> anyhow::Result<Limits
         output: settings.output_kib << 10,
         // In the original spec, the worker's console is where people read the output.
         printed: if chassis.common.textbook { usize::MAX } else { PRINT_LIMIT },
-        memory: settings.memory_mib.map(|mebibytes| mebibytes << 20),
+        memory: memory.or_else(|| cgroup::memory_limit(cgroup::OWN.as_ref())),
         processes: settings.processes,
+        hidden: token_file.starts_with(TOKEN_VOLUME).then(|| TOKEN_VOLUME.into()),
     })
 }
 

@@ -93,7 +93,7 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     key.as_deref().map_or(Ok(()), check_key)?;
     let address = address(&chassis.environment)?;
     let protection = "a key; set TRANSFER_KEY";
-    let socket = chassis.bind_udp("files over UDP", address, key.is_some(), protection)?;
+    let (socket, users) = chassis.bind_udp("files over UDP", address, key.is_some(), protection)?;
     let limits = Limits {
         sessions: settings.sessions,
         size: settings.size_mib.saturating_mul(1 << 20),
@@ -107,6 +107,7 @@ async fn serve(mut chassis: Chassis) -> anyhow::Result<()> {
     let directory = Path::new(&settings.directory);
     let requests = Requests::new(&chassis.telemetry, PROTOCOL);
     let mut server = Server::new(socket, key, directory, limits, chassis.events.clone(), requests)?;
+    server.users = users;
     if chassis.common.faults != chassis::FaultAccess::Off {
         server.apply_faults(chassis.faults.network());
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::escape;
+use chassis::server::UserCheck;
 use chassis::telemetry::log_limit::LogLimit;
 use chassis::telemetry::{Metric, Requests, ServedRequest};
 use chassis::{Events, NetworkFaults};
@@ -121,6 +122,8 @@ impl Handle {
 
 pub(crate) struct Server {
     endpoint: Endpoint,
+    address: SocketAddr,
+    pub(crate) users: UserCheck,
     root: RootDirectory,
     limits: Limits,
     events: Events,
@@ -148,13 +151,13 @@ impl Server {
         events: Events,
         requests: Requests,
     ) -> anyhow::Result<Self> {
-        let port = socket.local_addr()?.port();
+        let address = socket.local_addr()?;
         let path = directory.display();
         let root = RootDirectory::open(directory)
             .with_context(|| format!("cannot store files in {path}; set TRANSFER_DIRECTORY"))?;
         chassis::telemetry::report_disk_space(directory);
         let endpoint = Endpoint::new(socket, key, Side::Server)?;
-        let view = View { port, limit: limits.sessions, ..View::default() };
+        let view = View { port: address.port(), limit: limits.sessions, ..View::default() };
         let handle = Handle {
             view: Arc::new(Mutex::new(view.clone())),
             is_stopped: Arc::default(),
@@ -162,6 +165,8 @@ impl Server {
         };
         Ok(Self {
             endpoint,
+            address,
+            users: UserCheck::default(),
             root,
             limits,
             events,

@@ -1,5 +1,5 @@
 # Masters accept workers, and pods of any namespace with the label `ensemble/tasks-client`. They
-# connect to PostgreSQL and a webhook (HTTPS), wherever they are.
+# connect to their database and their webhook, which may be anywhere and on any port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -7,7 +7,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {}
-  policyTypes: [Ingress, Egress]
+  policyTypes: [Ingress]
   ingress:
     - from:
         - namespaceSelector: {}
@@ -17,7 +17,5 @@ spec:
       ports:
         - port: grpc
         - port: rest
-  egress:
-    - ports:
-        - port: 5432
-        - port: 443
+  # The component `pod` adds DNS and OTLP. They apply only if `policyTypes` has Egress.
+  egress: []

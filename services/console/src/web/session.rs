@@ -10,7 +10,6 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use chassis::OtherUser;
 use page::{Json, json_response, reject};
 use serde::Deserialize;
 use serde_json::json;
@@ -25,8 +24,6 @@ const HEADER: &str = "ensemble-session";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Login {
     Nobody,
-    /// This machine's other users. Nobody knows the token, so they are locked out.
-    OtherUsers,
     Everybody,
 }
 
@@ -44,18 +41,10 @@ impl Session {
         Self { login, token, id: chassis::secret() }
     }
 
-    fn needs_token(&self, request: &Request) -> bool {
-        match self.login {
-            Login::Nobody => false,
-            Login::OtherUsers => request.extensions().get::<OtherUser>().is_some(),
-            Login::Everybody => true,
-        }
-    }
-
     fn is_authorized(&self, request: &Request) -> bool {
         let id = request.headers().get(HEADER);
         let has_session = id.is_some_and(|id| id.as_bytes().ct_eq(self.id.as_bytes()).into());
-        has_session || !self.needs_token(request)
+        has_session || self.login == Login::Nobody
     }
 }
 
@@ -65,13 +54,8 @@ pub(super) async fn require_session(
     next: Next,
 ) -> Response {
     if !console.0.session.is_authorized(&request) {
-        let reason = match console.0.session.login {
-            Login::OtherUsers => "this console belongs to another user; `ensemble ps` shows yours",
-            Login::Nobody | Login::Everybody => {
-                "log in with POST /login first, and send the session id that it returns in the \
-                 Ensemble-Session header"
-            }
-        };
+        let reason = "log in with POST /login first, and send the session id that it returns in \
+                      the Ensemble-Session header";
         return reject(StatusCode::UNAUTHORIZED, reason);
     }
     next.run(request).await
@@ -80,8 +64,7 @@ pub(super) async fn require_session(
 pub(super) async fn session(State(console): State<Console>, request: Request) -> Response {
     let session = &console.0.session;
     json_response(&json!({
-        "needs_token": session.needs_token(&request),
-        "of_another_user": request.extensions().get::<OtherUser>().is_some(),
+        "needs_token": session.login == Login::Everybody,
         "authorized": session.is_authorized(&request),
         "version": env!("CARGO_PKG_VERSION"),
     }))

@@ -15,7 +15,7 @@ const WARNING: &str = "Every local user";
 #[test]
 fn configured_token_is_required_by_clients_and_the_console() {
     let mut sandbox = Sandbox::new();
-    sandbox.set("TASKS_OTHER_USERS", "on");
+    sandbox.set("ENSEMBLE_OTHER_USERS", "on");
     assert_eq!(sandbox.succeed(&["up", "tasks", "--detach"]).matches(WARNING).count(), 1);
     sandbox.set("TASKS_TOKEN", "a secret token");
     let expected = "console is running with a different value for TASKS_TOKEN";

@@ -45,7 +45,7 @@ pub use self::process::run::{run, run_role};
 pub use self::server::deadline::time_left;
 pub use self::server::middleware::{LargeResponse, rejectable};
 pub use self::server::routes::GrpcService;
-pub use self::server::services::{OtherUser, Services};
+pub use self::server::services::Services;
 pub use self::telemetry::escape::{escape, excerpt};
 pub use self::telemetry::events::Events;
 pub use self::telemetry::traffic::{Counter, Traffic};

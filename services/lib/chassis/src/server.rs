@@ -5,6 +5,7 @@
 //! - `entry_points.rs`: the `serve*` methods that a role calls. Start here.
 //! - `listener.rs`: binds a port and accepts connections.
 //! - `connection.rs`: TLS and HTTP for one connection.
+//! - `other_users.rs`: turns away the machine's other users.
 //! - `rights.rs`: what the client's certificate allows.
 //! - `middleware.rs`: metrics, traces and the deadline of each call.
 //! - `routes.rs`: selects the gRPC method or the page.
@@ -44,6 +45,7 @@ mod listener;
 mod metrics_port;
 pub(crate) mod middleware;
 mod observe;
+mod other_users;
 mod overload;
 mod pacing;
 mod reflection;
@@ -53,3 +55,4 @@ pub(crate) mod services;
 mod slow_start;
 
 pub use self::gzip::fuzz_gzip;
+pub use self::other_users::UserCheck;

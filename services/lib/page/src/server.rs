@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use axum::Router;
+use axum::http::StatusCode;
+use chassis::Environment;
+use chassis::server::UserCheck;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
@@ -37,16 +40,21 @@ pub async fn listen(port: Option<u16>) -> Result<TcpListener> {
 }
 
 /// Serves `routes` and the shared files on a listener on loopback, [protected](protect) from other
-/// sites.
+/// sites and from the machine's other users.
 pub async fn serve(listener: TcpListener, routes: Router) -> Infallible {
     let reason = "this page accepts only requests to localhost or 127.0.0.1";
     let router = protect(routes.merge(shared_files()), Hosts::Loopback { reason });
+    let admits_others = Environment::of_process().get("ENSEMBLE_OTHER_USERS") == Some("on");
+    let users = UserCheck::new((Ipv4Addr::LOCALHOST, 0).into(), admits_others);
+    let refusal = Router::new().fallback((StatusCode::FORBIDDEN, UserCheck::REFUSAL));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        let service = TowerToHyperService::new(router.clone());
+        let service = TowerToHyperService::new(
+            if users.admits(&stream) { &router } else { &refusal }.clone(),
+        );
         tokio::spawn(async move {
             Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
         });

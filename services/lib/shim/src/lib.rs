@@ -57,7 +57,7 @@ pub enum ShimRequest {
     Interrupt,
 }
 
-/// A command to run. Its memory and process limits also apply to the shim's later commands.
+/// A command to run. Its limits and its hidden directory also apply to the shim's later commands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Launch {
     /// The program and its arguments.
@@ -78,6 +78,9 @@ pub struct Launch {
     pub memory: Option<u64>,
     /// The limit on the processes of this user.
     pub processes: Option<u64>,
+    /// A directory whose files the command cannot read, on Linux 5.19 and later with Landlock.
+    /// It cannot read files that are later created directly in that directory's ancestors either.
+    pub hidden: Option<PathBuf>,
 }
 
 /// How a command ended. None of its processes is still running.

@@ -4,6 +4,8 @@
 #[cfg(target_os = "linux")]
 mod alarm;
 mod group;
+#[cfg(target_os = "linux")]
+mod hiding;
 mod terminal;
 mod watchdog;
 
@@ -492,6 +494,8 @@ fn start(launch: &Launch) -> io::Result<Child> {
         let limit = Some(limit.min(getrlimit(resource).maximum.unwrap_or(u64::MAX)));
         setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
     }
+    #[cfg(target_os = "linux")]
+    launch.hidden.as_deref().map_or(Ok(()), hiding::hide).map_err(io::Error::other)?;
     launch.spawn(|command, arguments| command.args(arguments).process_group(0))
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct Limits {
     pub(crate) memory: Option<u64>,
     /// The maximum number of processes of the worker's user.
     pub(crate) processes: Option<u64>,
+    /// The directory that commands cannot read.
+    pub(crate) hidden: Option<PathBuf>,
 }
 
 /// Runs attempts.
@@ -172,6 +174,7 @@ impl Runner {
             grace_ms: limits.grace_ms,
             memory: limits.memory,
             processes: limits.processes,
+            hidden: limits.hidden.clone(),
         };
         Ok((launch, secrets))
     }

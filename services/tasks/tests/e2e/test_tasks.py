@@ -19,7 +19,7 @@ def generated_token() -> str:
     with pytest.raises(urllib.error.HTTPError) as refusal:
         urllib.request.urlopen(f"http://127.0.0.1:{system.port('tasks', 'tasks-master', 1)}/tasks")
     [command] = re.findall(r"\$\((docker compose [^)]+)\)", refusal.value.read().decode())
-    return topology.run(*command.split()).strip()
+    return topology.run("sh", "-c", command).strip()
 
 
 def call(token: str, path: str, body: dict | None = None) -> bytes:
@@ -40,7 +40,9 @@ def test_command_with_the_generated_token_runs_in_an_unprivileged_shell(running)
         with pytest.raises(urllib.error.HTTPError) as rejected:
             call("ensemble-tasks", "/tasks")
         assert rejected.value.code == http.client.UNAUTHORIZED
-        body = {"cmd": "id -u; echo hello > file; cat file"}
+        tokens = "cat /secrets/* /worker-secrets/* /proc/1/environ 2>/dev/null"
+        move = "echo hello > file; mkdir moved; ln file moved; cat moved/file"
+        body = {"cmd": f"id -u; {tokens}; {move}"}
         path = f"/tasks/{json.loads(call(token, '/tasks', body))['id']}"
 
         def finished() -> dict:

@@ -11,6 +11,7 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
+use chassis::server::UserCheck;
 use chassis::telemetry::{RequestRate, ServedRequest, Span};
 use transfer_protocol::{Action, Attributes, ClientHello, Message, ServerHello, Transfer, compat};
 
@@ -57,6 +58,11 @@ impl Server {
             {
                 let reason = "this server needs a key; set TRANSFER_KEY to match the server's";
                 Err(io::Error::other(reason))
+            }
+            Message::ClientHello(_) | Message::Compat(compat::Message::Start { .. })
+                if !self.users.admits_datagram(peer, self.address) =>
+            {
+                Err(io::Error::other(UserCheck::REFUSAL))
             }
             Message::ClientHello(client_hello) => self.on_client_hello(&incoming, client_hello),
             Message::Compat(start @ compat::Message::Start { .. }) => {

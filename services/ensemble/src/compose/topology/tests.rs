@@ -82,10 +82,9 @@ fn every_system_has_a_plan_at_its_smallest_and_its_largest_size() {
         for unit in &plan.units {
             let addresses = unit.addresses().map(|address| address.to_string());
             let id = unit.id().map(|id| format!("{} {id}", unit.role.name));
-            let mounts = unit
-                .mounts
-                .iter()
-                .filter(|mount| mount.is_volume && !mount.path.ends_with("secrets"));
+            let mounts = unit.mounts.iter().filter(|mount| {
+                mount.is_volume && !mount.path.to_string_lossy().ends_with("secrets")
+            });
             for own in
                 addresses.chain(id).chain(mounts.map(|mount| mount.path.display().to_string()))
             {
@@ -305,16 +304,6 @@ fn listed_variables_reach_only_the_workers() {
     }
     let error = configured("tasks", &variables[..2]).err().expect("an error").to_string();
     assert_eq!(error, "TASKS_VARIABLES lists STAGE, which is not set");
-}
-
-#[test]
-fn worker_with_its_own_token_does_not_get_that_of_clients() {
-    let variables = [("TASKS_TOKEN", "of clients"), ("TASKS_WORKER_TOKEN", "of workers")];
-    let (plan, _) = configured("tasks", &variables).expect("a plan");
-    for Unit { role, environment, .. } in &plan.units {
-        let has_token = environment.values().any(|value| value == "of clients");
-        assert_eq!(has_token, role.name != "task-worker", "{}", role.name);
-    }
 }
 
 #[test]

@@ -175,6 +175,9 @@ settings! {
         /// Accept unencrypted connections as well as TLS, so that you can turn TLS on or off in a
         /// running system one process at a time.
         tls_optional: bool = "off",
+        /// Let this machine's other users connect to ports on loopback without a token or a
+        /// certificate, and connect to their processes. Only Linux can tell users apart.
+        other_users: bool = "off",
         /// Who may inject faults through `ensemble.faults.v1.FaultService`: anyone who can reach
         /// the port (`on`), only clients on this machine (`local`), or nobody (`off`). `ensemble
         /// up` uses `on` for processes that listen on loopback, and `local` with `--host`.

@@ -81,11 +81,12 @@ impl Connector {
     }
 
     /// Returns a connector that rejects a server on loopback unless it belongs to this user or to
-    /// root. Any user can listen on the port of a server that is down, and would then receive its
-    /// clients' secrets and give them orders. It has an effect only if [`lists_connections`].
+    /// root, or has a certificate. Any user can listen on the port of a server that is down, and
+    /// would then receive its clients' secrets and give them orders. It has an effect only if
+    /// [`lists_connections`].
     #[must_use]
     pub fn to_own_user(&self) -> Self {
-        Self { is_for_own_user: lists_connections(), ..self.clone() }
+        Self { is_for_own_user: !self.is_secure() && lists_connections(), ..self.clone() }
     }
 
     /// Returns a connector that tries a name's addresses from this index on, because the wrong node
@@ -282,15 +283,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Fails unless the server belongs to this user or to root.
 async fn check_user(stream: &TcpStream) -> io::Result<()> {
+    let mut delay = Duration::from_millis(1);
     loop {
-        match PeerUser::of(stream).await {
+        match PeerUser::of(stream) {
             Some(PeerUser::Own) => return Ok(()),
-            Some(PeerUser::Pending) => tokio::time::sleep(ACCEPT_POLL_INTERVAL).await,
+            Some(PeerUser::Pending) => tokio::time::sleep(delay).await,
             Some(PeerUser::Other) => {
-                return Err(io::Error::other("another user is listening on this port"));
+                return Err(io::Error::other(
+                    "another user is listening on this port, which a role accepts only with TLS \
+                     or ENSEMBLE_OTHER_USERS=on",
+                ));
             }
             None => return Err(ErrorKind::ConnectionReset.into()),
         }
+        delay = ACCEPT_POLL_INTERVAL.min(2 * delay);
     }
 }
 

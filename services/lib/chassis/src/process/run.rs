@@ -160,7 +160,11 @@ async fn start_role(
     chassis: anyhow::Result<Chassis>,
     logs: Logs,
 ) -> anyhow::Result<()> {
-    let chassis = chassis?;
+    let mut chassis = chassis?;
+    if !chassis.common.other_users {
+        // Telemetry keeps the first connector, because collectors have an account of their own.
+        chassis.connector = chassis.connector.to_own_user();
+    }
     let shutdown = Shutdown::listen(chassis.common.exit_with_parent)?;
     if chassis.common.faults != FaultAccess::Off {
         disk::record_unsynced_writes();

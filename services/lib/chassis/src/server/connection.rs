@@ -21,7 +21,6 @@ use tonic::body::Body;
 use tracing::debug;
 
 use crate::base::clock;
-use crate::base::platform::PeerUser;
 use crate::base::shutdown::Shutdown;
 use crate::base::tls::Tls;
 use crate::client::channel::{PING_TIMEOUT, Stream};
@@ -31,11 +30,11 @@ use crate::server::health;
 use crate::server::idle::ActiveCalls;
 use crate::server::listener::accept;
 use crate::server::middleware::{CONNECTION_UNSENT_LIMIT, Calls};
+use crate::server::other_users::{UserCheck, is_open};
 use crate::server::overload::PortKind;
 use crate::server::pacing::Pacer;
 use crate::server::rights::{Rights, common_name, denial};
 use crate::server::routes::{ResponseFuture, Routes};
-use crate::server::services::OtherUser;
 use crate::telemetry::OverTls;
 use crate::telemetry::sampling::RequestRate;
 
@@ -68,7 +67,23 @@ fn is_from_this_machine(stream: &TcpStream, peer: SocketAddr) -> bool {
 struct Client {
     /// The name in its certificate; `None` without TLS.
     name: Option<String>,
+    /// Whether it is another user of this machine, and has no certificate.
     is_other_user: bool,
+}
+
+impl Client {
+    /// Returns why this client may not request a path, if it may not.
+    fn refusal(
+        &self,
+        path: &str,
+        rights: Option<&Rights>,
+        checks_token: Option<fn(&str) -> bool>,
+    ) -> Option<String> {
+        if self.is_other_user && !is_open(path, checks_token) {
+            return Some(UserCheck::REFUSAL.to_owned());
+        }
+        rights?(self.name.as_ref()?, path).err().map(|reason| format!("{reason:#}"))
+    }
 }
 
 /// The state that all connections to a port share.
@@ -80,7 +95,8 @@ pub(super) struct Port {
     pub(super) pages: Option<Router>,
     pub(super) health: health::Page,
     pub(super) rights: Option<Rights>,
-    pub(super) marks_other_users: bool,
+    /// See [`Services::with_token_check`](crate::Services::with_token_check).
+    pub(super) checks_token: Option<fn(&str) -> bool>,
     /// Whether the fault service exists only for clients on this machine.
     pub(super) has_local_faults: bool,
     pub(super) calls: Arc<Calls>,
@@ -90,16 +106,17 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) async fn accept(self, listener: TcpListener, grace: Duration) {
-        let serve = |stream, peer| self.clone().serve(stream, peer);
+    pub(super) async fn accept(self, listener: TcpListener, users: UserCheck, grace: Duration) {
+        let serve = |stream, peer| {
+            let is_other_user = !users.admits(&stream);
+            Ok(self.clone().serve(stream, peer, is_other_user))
+        };
         accept(listener, PortKind::Http, self.limit.clone(), self.shutdown.clone(), grace, serve)
             .await;
     }
 
-    async fn serve(mut self, stream: TcpStream, peer: SocketAddr) {
+    async fn serve(mut self, stream: TcpStream, peer: SocketAddr, is_other_user: bool) {
         let _ = stream.set_nodelay(true);
-        let is_other_user =
-            self.marks_other_users && PeerUser::of(&stream).await != Some(PeerUser::Own);
         if self.has_local_faults && !is_from_this_machine(&stream, peer) {
             Arc::make_mut(&mut self.routes).grpc.remove(fault_service_server::SERVICE_NAME);
         }
@@ -130,6 +147,7 @@ impl Port {
                         }
                         let name = chain.and_then(|chain| common_name(chain.first()?));
                         client.name = Some(name.unwrap_or_default());
+                        client.is_other_user &= chain.is_none();
                         Box::new(stream)
                     }
                     Ok(Err(error)) => {
@@ -155,14 +173,12 @@ impl Port {
             let closing = closing.clone();
             let health = self.health;
             let uses_tls = self.tls.is_some();
-            let rights = self.rights.zip(client.name);
+            let rights = self.rights;
+            let token = self.checks_token;
             let rate = RequestRate::default();
             let slots = Arc::new(Semaphore::new(STREAM_LIMIT as usize));
             let unsent = BufferPool::new(CONNECTION_UNSENT_LIMIT);
             move |mut request: Request<Incoming>| {
-                if client.is_other_user {
-                    request.extensions_mut().insert(OtherUser);
-                }
                 if uses_tls {
                     request.extensions_mut().insert(OverTls);
                 }
@@ -172,9 +188,8 @@ impl Port {
                 let is_health = request.uri().path() == health::Page::PATH;
                 let waiting = health.waiting.headers_for(request.uri().path());
                 let immediate = is_health.then(|| health.respond(request.method())).or_else(|| {
-                    let (check, client) = rights.as_ref()?;
-                    let reason = check(client, request.uri().path()).err()?;
-                    Some(denial(request.headers(), format!("{reason:#}")))
+                    let reason = client.refusal(request.uri().path(), rights.as_ref(), token)?;
+                    Some(denial(request.headers(), reason))
                 });
                 let response: ResponseFuture = match immediate {
                     Some(response) => {

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use tonic_health::pb::health_server::HealthServer;
 use tracing::{info, warn};
 
-use crate::base::platform;
 use crate::base::settings::FaultAccess;
 use crate::base::tls::Tls;
 use crate::context::Chassis;
@@ -34,6 +33,7 @@ use crate::server::health::{self, HealthService};
 use crate::server::listener::{listen, watch_address};
 use crate::server::middleware::Calls;
 use crate::server::observe::{Observer, ViewRequest};
+use crate::server::other_users::UserCheck;
 use crate::server::reflection::with_reflection;
 use crate::server::routes::{Routes, metrics_router};
 use crate::server::services::Services;
@@ -252,7 +252,7 @@ impl Chassis {
             pages,
             health: page,
             rights: services.rights,
-            marks_other_users: services.marks_other_users && platform::lists_connections(),
+            checks_token: services.checks_token,
             has_local_faults: self.common.faults == FaultAccess::Local,
             calls: Arc::new(Calls::new(&self.telemetry, self.traffic.clients())?),
             limit: Arc::new(Semaphore::new(self.common.connections)),
@@ -261,9 +261,11 @@ impl Chassis {
         let ports = self.bind_ports(purpose, port, second, metrics).await?;
         let _background = self.start_background_tasks(refresh, services.explain);
         self.log_ports();
-        let grace = self.common.grace;
-        let accepting: JoinSet<()> =
-            ports.into_iter().map(|(listener, port)| port.accept(listener, grace)).collect();
+        let mut accepting = JoinSet::new();
+        for (listener, port) in ports {
+            let users = UserCheck::new(listener.local_addr()?, self.common.other_users);
+            accepting.spawn(port.accept(listener, users, self.common.grace));
+        }
         tokio::select! {
             _ = accepting.join_all() => Ok(()),
             result = driver => match result? {},

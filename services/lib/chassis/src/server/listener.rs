@@ -6,6 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::net::{Shutdown as Half, shutdown};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -13,12 +14,13 @@ use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use crate::base::clock::Stopwatch;
-use crate::base::platform;
+use crate::base::platform::{self, PeerUser};
 use crate::base::shutdown::Shutdown;
 use crate::client::channel::keep_alive;
 use crate::context::Chassis;
 use crate::server::clear_text::{permitted_address, permitted_address_with};
-use crate::server::overload::{PortKind, Rejections};
+use crate::server::other_users::UserCheck;
+use crate::server::overload::{PortKind, Rejections, TOO_MANY_CONNECTIONS};
 
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for an address that no interface has. The value exceeds 10 s because Docker
@@ -40,8 +42,8 @@ impl Chassis {
 
     /// Listens on a TCP port that speaks a protocol of its own. The returned future accepts
     /// connections until shutdown, at most `ENSEMBLE_CONNECTIONS` at once, and runs `serve` for
-    /// each. Further clients get a line with an error. A connection that is still open after the
-    /// grace period is closed, and TCP keepalive closes one whose peer is gone.
+    /// each. Further clients and other users get a line with an error. A connection that is still
+    /// open after the grace period is closed, and TCP keepalive closes one whose peer is gone.
     ///
     /// `purpose` completes the log line `serving … on 127.0.0.1:5555`.
     ///
@@ -62,6 +64,17 @@ impl Chassis {
         self.ports.push((purpose, listener.local_addr()?));
         let limit = Arc::new(Semaphore::new(self.common.connections));
         let grace = self.common.grace;
+        let users = UserCheck::new(address, self.common.other_users);
+        let serve = move |stream: TcpStream, peer| match users.user(&stream) {
+            Some(PeerUser::Own) => Ok(serve(stream, peer)),
+            // The labs' programs send a message and close at once, and a closed socket has no
+            // user. Such a client is heard, but never answered.
+            None => {
+                let _ = shutdown(&stream, Half::Write);
+                Ok(serve(stream, peer))
+            }
+            Some(PeerUser::Other | PeerUser::Pending) => Err(stream),
+        };
         let accepting = accept(listener, PortKind::Raw, limit, self.shutdown.clone(), grace, serve);
         Ok(async {
             accepting.await;
@@ -88,7 +101,8 @@ impl Chassis {
     }
 
     /// Opens a UDP port that speaks a protocol of its own. `purpose` is as for
-    /// [`Self::listen_tcp`], and `protection` tells the user how to enable encryption.
+    /// [`Self::listen_tcp`], and `protection` tells the user how to enable encryption. The role
+    /// must apply the returned check to each datagram that starts a session.
     ///
     /// # Errors
     ///
@@ -99,11 +113,13 @@ impl Chassis {
         address: SocketAddr,
         is_encrypted: bool,
         protection: &str,
-    ) -> anyhow::Result<UdpSocket> {
+    ) -> anyhow::Result<(UdpSocket, UserCheck)> {
         let address = permitted_address_with(address, is_encrypted, protection)?;
         let socket = UdpSocket::bind(address).map_err(|error| listen_error(address, &error))?;
         self.ports.push((purpose, socket.local_addr()?));
-        Ok(socket)
+        // A client of an encrypted port has the key.
+        let users = UserCheck::new(address, self.common.other_users);
+        Ok((socket, if is_encrypted { UserCheck::default() } else { users }))
     }
 }
 
@@ -169,14 +185,15 @@ pub(super) async fn watch_address(address: SocketAddr) -> anyhow::Error {
     }
 }
 
-/// Accepts connections until shutdown, then drains them for at most `grace`.
+/// Accepts connections until shutdown, then drains them for at most `grace`. `serve` hands the
+/// connection back if its client is another user.
 pub(super) async fn accept<F>(
     listener: TcpListener,
     kind: PortKind,
     limit: Arc<Semaphore>,
     mut shutdown: Shutdown,
     grace: Duration,
-    serve: impl Fn(TcpStream, SocketAddr) -> F,
+    serve: impl Fn(TcpStream, SocketAddr) -> Result<F, TcpStream>,
 ) where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -192,15 +209,17 @@ pub(super) async fn accept<F>(
                     // A port on `[::]` sees the IPv4 client 10.0.0.1 as ::ffff:10.0.0.1.
                     peer.set_ip(peer.ip().to_canonical());
                     let Ok(permit) = limit.clone().try_acquire_owned() else {
-                        rejections.reject(stream, kind);
+                        rejections.reject(stream, kind, TOO_MANY_CONNECTIONS);
                         continue;
                     };
                     keep_alive(&stream);
-                    let connection = serve(stream, peer);
-                    connections.spawn(async move {
-                        connection.await;
-                        drop(permit);
-                    });
+                    match serve(stream, peer) {
+                        Ok(connection) => drop(connections.spawn(async move {
+                            connection.await;
+                            drop(permit);
+                        })),
+                        Err(stream) => rejections.reject(stream, kind, UserCheck::REFUSAL),
+                    }
                 }
                 // The usual cause is too many open files, which is temporary.
                 Err(error) => {

@@ -10,11 +10,6 @@ use crate::context::waiting::Explain;
 use crate::server::rights::Rights;
 use crate::server::routes::{GrpcService, Routes, empty_router};
 
-/// The extension of a request from another user of this machine, or from another machine. See
-/// [`Services::marking_other_users`].
-#[derive(Clone, Copy, Debug)]
-pub struct OtherUser;
-
 /// The services that a role offers.
 #[derive(Clone, Default)]
 pub struct Services {
@@ -29,7 +24,7 @@ pub struct Services {
     pub(crate) http: Option<Router>,
     pub(crate) has_json_health: bool,
     pub(crate) rights: Option<Rights>,
-    pub(crate) marks_other_users: bool,
+    pub(crate) checks_token: Option<fn(&str) -> bool>,
     /// A second address, what it serves, and its routes. With TLS, all of them need a certificate.
     pub(crate) second_listener: Option<(SocketAddr, &'static str, Routes)>,
 }
@@ -105,12 +100,11 @@ impl Services {
         self
     }
 
-    /// Gives requests the extension [`OtherUser`], unless they come from the user of this process
-    /// or from root. No request has it where the operating system does not
-    /// [list connections](crate::platform::lists_connections).
+    /// Lets the machine's other users request the paths for which `checks_token` is true, because
+    /// the role demands a token there.
     #[must_use]
-    pub fn marking_other_users(mut self) -> Self {
-        self.marks_other_users = true;
+    pub fn with_token_check(mut self, checks_token: fn(&str) -> bool) -> Self {
+        self.checks_token = Some(checks_token);
         self
     }
 

@@ -1,5 +1,5 @@
-//! Finds the process that is using a TCP port. Only Linux provides this information, in `/proc`. On
-//! other systems, the owner is always reported as an unknown listener.
+//! Finds the process that is using a TCP port, and the user of a socket. Only Linux provides this
+//! information. On other systems, the owner is always reported as an unknown listener.
 
 #[cfg(target_os = "linux")]
 mod sock_diag;
@@ -15,6 +15,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 const TABLES: [&str; 2] = ["/proc/net/tcp", "/proc/net/tcp6"];
+const UDP_TABLES: [&str; 2] = ["/proc/net/udp", "/proc/net/udp6"];
+/// The states of a TCP socket, as Linux numbers them. The last two follow the end of its output.
+const ESTABLISHED: u8 = 1;
+const FIN_WAIT: [u8; 2] = [4, 5];
 /// How long to wait for a listener on this machine. The kernel accepts a connection at once, but
 /// Windows takes up to two seconds to report that it was refused.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(25);
@@ -83,7 +87,7 @@ pub fn lists_connections() -> bool {
     cfg!(target_os = "linux") && !kernel.to_lowercase().contains("microsoft")
 }
 
-/// The user at the other end of a TCP connection within this machine.
+/// The user at the other end of a connection within this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerUser {
     /// The user of this process, or root.
@@ -95,17 +99,26 @@ pub(crate) enum PeerUser {
 
 impl PeerUser {
     /// Finds the user, unless the connection is closed or comes from another machine.
-    pub(crate) async fn of(stream: &TcpStream) -> Option<Self> {
-        let peer = stream.peer_addr().ok()?;
-        let local = stream.local_addr().ok()?;
-        let user = tokio::task::spawn_blocking(move || find_user(peer, local)).await.ok()?;
+    pub(crate) fn of(stream: &TcpStream) -> Option<Self> {
+        let user = find_user(Transport::Tcp, stream.peer_addr().ok()?, stream.local_addr().ok()?);
         // A peer can send a request and reset the connection, which frees its port for one of our
         // own processes. The socket that we found is the peer's only if we are still connected.
         user.filter(|_| stream.peer_addr().is_ok())
     }
+
+    /// Finds the user who would receive the response to a datagram from `peer` to `local`.
+    pub(crate) fn of_datagram(peer: SocketAddr, local: SocketAddr) -> Option<Self> {
+        find_user(Transport::Udp, peer, local)
+    }
 }
 
-/// An established socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transport {
+    Tcp,
+    Udp,
+}
+
+/// A socket that can receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Socket {
     user: u32,
@@ -113,18 +126,26 @@ struct Socket {
     inode: u64,
 }
 
-/// Finds the user of the socket at `peer` that is connected to `local`. May block for a few
-/// milliseconds.
-fn find_user(peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
+impl Socket {
+    /// Whether a socket in this state has an owner. A closed one is listed as root's.
+    fn is_open(self, transport: Transport, state: u8) -> bool {
+        let is_half_closed = FIN_WAIT.contains(&state) && self.inode != 0;
+        transport == Transport::Udp || state == ESTABLISHED || is_half_closed
+    }
+}
+
+/// Finds the user of the socket at `peer` that receives from `local`.
+fn find_user(transport: Transport, peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
     let read = || {
         #[cfg(target_os = "linux")]
-        if let Ok(socket) = sock_diag::find(peer, local) {
+        if let Ok(socket) = sock_diag::find(transport, peer, local) {
             return socket.into_iter().collect();
         }
         // Sandboxes such as gVisor have only the tables.
-        let tables = TABLES.iter().filter_map(|table| fs::File::open(table).ok());
+        let tables = if transport == Transport::Tcp { TABLES } else { UDP_TABLES };
+        let tables = tables.iter().filter_map(|table| fs::File::open(table).ok());
         let lines = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok));
-        connected_sockets(lines, peer, local)
+        connected_sockets(transport, lines, peer, local)
     };
     // A table that changes while it is read may skip a line.
     let find = || repeat_with(read).take(3).find(|sockets| !sockets.is_empty());
@@ -137,24 +158,31 @@ fn find_user(peer: SocketAddr, local: SocketAddr) -> Option<PeerUser> {
     Some(connected_user(&sockets))
 }
 
-/// Returns the established sockets at `peer` that are connected to `local`. Both addresses and both
-/// ports must match, because connections to different destinations can share a source port.
+/// Returns the open sockets at `peer` that receive from `local`. Both addresses and both ports must
+/// match, because connections to different destinations can share a source port.
 fn connected_sockets(
+    transport: Transport,
     lines: impl Iterator<Item = String>,
     peer: SocketAddr,
     local: SocketAddr,
 ) -> BTreeSet<Socket> {
-    let peer = spellings(peer);
-    let local = spellings(local);
+    let mut from = spellings(peer);
+    let mut to = spellings(local);
+    if transport == Transport::Udp {
+        // It need not have an address of its own, or be connected.
+        for any in [Ipv4Addr::UNSPECIFIED.into(), IpAddr::from(Ipv6Addr::UNSPECIFIED)] {
+            from.insert(hexadecimal((any, peer.port()).into()));
+            to.insert(hexadecimal((any, 0).into()));
+        }
+    }
     let parse = |line: String| {
         let mut columns = line.split_whitespace();
-        columns.nth(1).filter(|from| peer.contains(*from))?;
-        columns.next().filter(|to| local.contains(*to))?;
-        // Only an established connection has an owner: a closed one is listed as root's.
-        columns.next().filter(|state| *state == "01")?;
+        columns.nth(1).filter(|column| from.contains(*column))?;
+        columns.next().filter(|column| to.contains(*column))?;
+        let state = u8::from_str_radix(columns.next()?, 16).ok()?;
         let user = columns.nth(3)?.parse().ok()?;
         let inode = columns.nth(1)?.parse().ok()?;
-        Some(Socket { user, inode })
+        Some(Socket { user, inode }).filter(|socket| socket.is_open(transport, state))
     };
     lines.filter_map(parse).collect()
 }
@@ -237,7 +265,8 @@ mod tests {
 
     fn user(lines: &[&str]) -> PeerUser {
         let lines = lines.iter().map(|line| (*line).to_owned());
-        connected_user(&connected_sockets(lines, CLIENT.parse().unwrap(), SERVER.parse().unwrap()))
+        let [client, server] = [CLIENT, SERVER].map(|address| address.parse().unwrap());
+        connected_user(&connected_sockets(Transport::Tcp, lines, client, server))
     }
 
     #[test]
@@ -270,12 +299,35 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let stream = std::net::TcpStream::connect(server).unwrap();
         let (_accepted, client) = listener.accept().unwrap();
+        let find_user = |peer, local| find_user(Transport::Tcp, peer, local);
         assert_eq!(find_user(client, server), Some(PeerUser::Own));
         assert_eq!(find_user(client, ([127, 0, 0, 2], server.port()).into()), None);
         // Without a matching connection, the kernel returns the listener.
         assert_eq!(find_user(server, ([127, 0, 0, 2], client.port()).into()), None);
-        stream.shutdown(std::net::Shutdown::Both).unwrap();
-        assert_eq!(find_user(client, server), None);
+        // It can still read the response, as `nc -N` does.
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(find_user(client, server), Some(PeerUser::Own));
+        drop(stream);
+        assert_ne!(find_user(client, server), Some(PeerUser::Own));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn kernel_and_tables_both_find_the_sender_of_a_datagram() {
+        let server = SERVER.parse().unwrap();
+        for (address, is_connected) in [("0.0.0.0:0", false), ("127.0.0.1:0", true)] {
+            let socket = std::net::UdpSocket::bind(address).unwrap();
+            if is_connected {
+                socket.connect(server).unwrap();
+            }
+            let client = (Ipv4Addr::LOCALHOST, socket.local_addr().unwrap().port()).into();
+            assert_eq!(PeerUser::of_datagram(client, server), Some(PeerUser::Own));
+            let listed = |_| {
+                let table = fs::read_to_string(UDP_TABLES[0]).unwrap();
+                connected_sockets(Transport::Udp, table.lines().map(str::to_owned), client, server)
+            };
+            assert_eq!((0..3).flat_map(listed).collect::<BTreeSet<_>>().len(), 1, "{address}");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Asks Linux about one TCP socket, as `ss` does. See sock_diag(7) for the messages.
+//! Asks Linux about one socket, as `ss` does. See sock_diag(7) for the messages.
 //!
 //! The alternative, reading `/proc/net/tcp`, walks the kernel's whole connection table, which takes
 //! about 10 ms. On a busy machine, health checks alone would arrive faster than a server could look
@@ -6,18 +6,19 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::os::fd::OwnedFd;
+use std::sync::Mutex;
 
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink, recv, send, socket_with,
 };
 
-use super::Socket;
+use super::{Socket, Transport};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
-const TCP_ESTABLISHED: u8 = 1;
+const IPPROTO_UDP: u8 = 17;
 const LOOPBACK_INTERFACE: u32 = 1;
 /// The size of `nlmsghdr` and `inet_diag_req_v2`, in bytes.
 const REQUEST_SIZE: u32 = 72;
@@ -28,35 +29,52 @@ const STATE: usize = 17;
 const USER: usize = 80;
 const INODE: usize = 84;
 
-/// Whether a lookup has ever succeeded. The kernel reports a missing socket and missing support in
-/// the same way, and clients must not be able to force the slow path by resetting connections.
-static IS_SUPPORTED: AtomicBool = AtomicBool::new(false);
+/// The socket for lookups, which would cost more to open than to use, and whether one has succeeded
+/// for each transport. The kernel reports a missing socket and missing support in the same way, and
+/// clients must not be able to force the slow path by resetting connections.
+static KERNEL: Mutex<Option<(OwnedFd, [bool; 2])>> = Mutex::new(None);
 
 /// Returns the socket to which the kernel delivers what `local` sends to `peer`, or `None` if that
-/// socket is not established.
+/// socket is closed.
 ///
 /// # Errors
 ///
 /// The kernel may lack this interface.
-pub(super) fn find(peer: SocketAddr, local: SocketAddr) -> io::Result<Option<Socket>> {
-    let protocol = Some(netlink::SOCK_DIAG);
-    let kernel =
-        socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?;
-    send(&kernel, &request(peer, local), SendFlags::empty())?;
+pub(super) fn find(
+    transport: Transport,
+    peer: SocketAddr,
+    local: SocketAddr,
+) -> io::Result<Option<Socket>> {
+    let mut kernel = KERNEL.lock().expect("not poisoned");
+    let (kernel, is_supported) = match &mut *kernel {
+        Some(kernel) => kernel,
+        None => {
+            let family = AddressFamily::NETLINK;
+            let protocol = Some(netlink::SOCK_DIAG);
+            let socket = socket_with(family, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)?;
+            kernel.insert((socket, [false; 2]))
+        }
+    };
+    let is_supported = &mut is_supported[transport as usize];
+    send(&kernel, &request(transport, peer, local), SendFlags::empty())?;
     let mut response = [0; RESPONSE_SIZE];
     // The kernel has responded by the time that `send` returns.
     let (size, _) = recv(&kernel, &mut response, RecvFlags::DONTWAIT)?;
     if size < RESPONSE_SIZE || !response[TYPE..].starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes()) {
-        let is_supported = IS_SUPPORTED.load(Ordering::Relaxed);
-        return if is_supported { Ok(None) } else { Err(io::ErrorKind::Unsupported.into()) };
+        return if *is_supported { Ok(None) } else { Err(io::ErrorKind::Unsupported.into()) };
     }
-    IS_SUPPORTED.store(true, Ordering::Relaxed);
+    *is_supported = true;
     let number = |at: usize| u32::from_ne_bytes(*response[at..].first_chunk().expect("4 bytes"));
     let socket = Socket { user: number(USER), inode: number(INODE).into() };
-    Ok((response[STATE] == TCP_ESTABLISHED).then_some(socket))
+    Ok(socket.is_open(transport, response[STATE]).then_some(socket))
 }
 
-fn request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
+fn request(transport: Transport, peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
+    // For UDP, the kernel expects the socket's own address second.
+    let (protocol, addresses) = match transport {
+        Transport::Tcp => (IPPROTO_TCP, [peer, local]),
+        Transport::Udp => (IPPROTO_UDP, [local, peer]),
+    };
     let is_ipv4 = peer.ip().to_canonical().is_ipv4();
     let family = if is_ipv4 { AddressFamily::INET } else { AddressFamily::INET6 };
     let mut request = Vec::new();
@@ -64,11 +82,10 @@ fn request(peer: SocketAddr, local: SocketAddr) -> Vec<u8> {
     request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     request.extend(NLM_F_REQUEST.to_ne_bytes());
     request.extend([0; 8]); // No sequence number and no sender.
-    request.extend([family.as_raw() as u8, IPPROTO_TCP, 0, 0]);
+    request.extend([family.as_raw() as u8, protocol, 0, 0]);
     request.extend([0xff; 4]); // Any state.
-    request.extend(peer.port().to_be_bytes());
-    request.extend(local.port().to_be_bytes());
-    for address in [peer, local] {
+    request.extend(addresses.iter().flat_map(|address| address.port().to_be_bytes()));
+    for address in addresses {
         match address.ip().to_canonical() {
             IpAddr::V4(ip) => request.extend(ip.octets().into_iter().chain([0; 12])),
             IpAddr::V6(ip) => request.extend(ip.octets()),
