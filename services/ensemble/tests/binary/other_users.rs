@@ -21,19 +21,19 @@ fn as_user<T: Send>(user: u32, client: impl FnOnce() -> T + Send) -> T {
         set_thread_res_uid(user, user, user).expect("this test runs as root");
         client()
     };
-    thread::scope(|scope| scope.spawn(run).join().unwrap())
+    thread::scope(|scope| scope.spawn(run).join().expect("the client runs"))
 }
 
 /// Sends a request and returns the whole response.
 fn exchange(user: u32, address: &str, request: &str) -> String {
-    let mut stream = as_user(user, || TcpStream::connect(address).unwrap());
-    stream.set_read_timeout(Some(DEADLINE)).unwrap();
-    stream.write_all(request.as_bytes()).unwrap();
+    let mut stream = as_user(user, || TcpStream::connect(address).expect("the exchange works"));
+    stream.set_read_timeout(Some(DEADLINE)).expect("the exchange works");
+    stream.write_all(request.as_bytes()).expect("the exchange works");
     if !request.contains("HTTP/") {
-        stream.shutdown(Shutdown::Write).unwrap();
+        stream.shutdown(Shutdown::Write).expect("the exchange works");
     }
     let mut response = Vec::new();
-    stream.read_to_end(&mut response).unwrap();
+    stream.read_to_end(&mut response).expect("the exchange works");
     String::from_utf8_lossy(&response).into_owned()
 }
 
