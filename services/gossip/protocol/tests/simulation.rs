@@ -451,9 +451,8 @@ fn stop(group: &mut Simulator<Gossip>, stopping: &[u64]) {
     for _ in 0..2_000 {
         let mut done = Vec::new();
         group.run_until(group.now() + Duration::from_millis(1), |_, step| {
-            done.extend(
-                step.notifications.contains(&Notification::HandedOver).then_some(step.node),
-            );
+            let is_done = step.notifications.contains(&Notification::HandedOver);
+            done.extend((is_done && stopping.contains(&step.node.0)).then_some(step.node));
         });
         left -= done.len();
         done.into_iter().for_each(|node| group.crash(node));
@@ -473,7 +472,9 @@ fn stopping_nodes_reject_writes_and_hand_the_others_to_a_node_that_stays() {
         publish(&mut group, 4, Some("key"), "only copy");
         group.run_until(SECOND + SECOND / 20, |_, _| ());
         group.set_fault_profile(FaultProfile::reliable());
-        stop(&mut group, &[4, 3, 2]);
+        // These two have nothing to hand over, and may exit at any moment.
+        [2, 3].into_iter().for_each(|node| group.request(NodeId(node), Request::Stop));
+        stop(&mut group, &[4]);
         let (_, staying) = group.nodes().next().unwrap();
         assert!(staying.rumors().map(|rumor| &*rumor.text).eq(["only copy"]), "seed {seed}");
     }
