@@ -256,12 +256,14 @@ impl Database {
             return AssertSqlSafe("BEGIN IMMEDIATE".to_owned());
         }
         let ms = self.idle_timeout.as_millis();
-        // After waiting for a lock, a statement must see what the lock's holder wrote, whatever the
-        // database's default isolation is. A plan that scans a small table would stay in use as the
-        // table grows. The settings are local, because a pooler lends the connection to others.
+        // The lock makes masters take turns, so that two give the results of one. After waiting for
+        // it, a statement must see what its holder wrote, whatever the database's default isolation
+        // is. A plan that scans a small table would stay in use as the table grows. The settings
+        // are local, because a pooler lends the connection to others.
         AssertSqlSafe(format!(
             "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL enable_seqscan = off;
-             SET LOCAL jit = off; SET LOCAL idle_in_transaction_session_timeout = {ms};"
+             SET LOCAL jit = off; SET LOCAL idle_in_transaction_session_timeout = {ms};
+             SELECT 1 FROM pg_advisory_xact_lock(1);"
         ))
     }
 
@@ -357,8 +359,7 @@ async fn prepare_schema(connection: &mut AnyConnection, database: &Database) -> 
         sqlx::raw_sql(create).execute(&mut *connection).await.context("creating its tables")?;
     }
     let mut transaction = connection.begin_with(database.begin()).await?;
-    // Another master that starts now waits for this row.
-    let version = "UPDATE version SET number = number RETURNING number";
+    let version = "SELECT number FROM version";
     let version: i64 = sqlx::query(version).fetch_one(&mut *transaction).await?.get("number");
     let version = u32::try_from(version).map_err(chassis::stored::undecodable)?;
     chassis::stored::check_format(version, VERSION)?;

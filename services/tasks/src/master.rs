@@ -468,13 +468,13 @@ impl Writer {
         // Changed only if the transaction succeeds.
         let mut sessions = self.sessions.clone();
         let is_shared = self.database.is_shared;
-        let started = Instant::now();
         let begin = self.database.begin();
         self.is_committing = false;
         self.connect().await?;
         let connection = self.connection.as_mut().expect("it has just been made");
         let mut connection = connection.begin_with(begin).await?;
-        let mut txn = Transaction::new(&mut connection, is_shared, self.clock.time(Instant::now()));
+        let started = Instant::now();
+        let mut txn = Transaction::new(&mut connection, is_shared, self.clock.time(started));
         txn.notifies = self.shared.config.notifies;
         txn.broadcasts = self.shared.config.broadcasts;
         txn.budget_end = Some(started.into_std() + BUDGET);

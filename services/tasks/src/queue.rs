@@ -1,6 +1,5 @@
 //! All writes to the queue. A master's concurrent changes share one transaction. Several masters
-//! can share a database, because a statement only changes a task that is still in the expected
-//! state.
+//! can share a database, because their transactions take turns: see `Database::begin`.
 //!
 //! A transaction's size doesn't grow with the data: work beyond [`BULK_LIMIT`] is left to the next
 //! transaction. The database may be far away, so statements save round trips by taking many rows at
@@ -260,16 +259,6 @@ impl<'c> Transaction<'c> {
         }
     }
 
-    /// The SQL suffix that locks the selected rows.
-    fn for_update(&self) -> &'static str {
-        if self.is_shared { " FOR UPDATE" } else { "" }
-    }
-
-    /// The same, but it skips the rows that other masters have locked.
-    fn skip_locked(&self) -> &'static str {
-        if self.is_shared { " FOR UPDATE SKIP LOCKED" } else { "" }
-    }
-
     /// The targets of the tasks that are ready, and how many there are of each, up to a limit.
     pub(crate) async fn ready_targets(&mut self, limit: usize) -> Result<Vec<(String, usize)>> {
         // Looks each target up in the index, however many tasks there are.
@@ -357,20 +346,19 @@ impl<'c> Transaction<'c> {
         limit: usize,
     ) -> Result<Vec<Assignment>> {
         if self.is_shared {
-            // Another master may be about to expire the lease.
-            let lock = sql!("SELECT 1 FROM workers WHERE session = $1 FOR UPDATE", session);
-            if lock.fetch_optional(&mut *self.connection).await?.is_none() {
+            // Another master may have drained the worker, or expired its lease.
+            let open = "SELECT 1 FROM workers WHERE session = $1 AND is_draining = 0";
+            if sql!(open, session).fetch_optional(&mut *self.connection).await?.is_none() {
                 return Ok(Vec::new());
             }
         }
-        let locked = self.skip_locked();
         let lease = format_sql!(
             "WITH chosen AS MATERIALIZED (
                 SELECT id FROM tasks WHERE state = {READY} AND target = CAST($1 AS TEXT){condition}
                     AND (attempt = 0 OR (run_at <= $7 AND requeued_at <= $7) OR NOT EXISTS (
                         SELECT 1 FROM json_each($6) AS other
                         WHERE ({FAILURES_ON} (other.value ->> 0)) < ({FAILURES_ON} $4)))
-                ORDER BY priority DESC, id LIMIT +$2{locked}
+                ORDER BY priority DESC, id LIMIT +$2
             )
             UPDATE tasks SET state = {RUNNING}, attempt = attempt + 1, session = $3, worker = $4,
                 started_at = $5, exit_code = -1, reason = '', dropped_bytes = 0

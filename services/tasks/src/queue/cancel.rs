@@ -105,16 +105,15 @@ impl Transaction<'_> {
     /// Requeues a finished task, and the steps of its chain that were cancelled after it. Returns
     /// false if it is queued already, may not start again, or waits for one that did not succeed.
     async fn retry(&mut self, id: i64) -> Result<bool> {
-        let locked = self.for_update();
         let select = format_sql!(
             "SELECT id, target, parent, spec FROM tasks
-             WHERE id = $1 AND state {IS_FINISHED} AND {MAY_START}{locked}",
+             WHERE id = $1 AND state {IS_FINISHED} AND {MAY_START}",
             id
         );
         let Some(row) = self.fetch_first(select).await? else { return Ok(false) };
         let parent: i64 = row.get("parent");
         let after = parse_spec(&row.get::<String, _>("spec"))?.after;
-        let awaited = match self.lock_dependencies(&after).await {
+        let awaited = match self.mark_dependencies(&after).await {
             Err(Error::Conflict(_)) => return Ok(false),
             awaited => awaited?,
         };

@@ -155,9 +155,8 @@ impl Transaction<'_> {
 
     /// Updates the statistics of schedules, and reports those that have recovered.
     async fn update_health(&mut self, tallies: &BTreeMap<String, Tally>) -> Result<()> {
-        let locked = self.for_update();
         let select = format_sql!(
-            "SELECT name FROM schedules WHERE name IN {NAMES} AND is_failing + is_late > 0{locked}",
+            "SELECT name FROM schedules WHERE name IN {NAMES} AND is_failing + is_late > 0",
             list(tallies.iter().filter(|(_, tally)| !tally.is_failing).map(|(name, _)| name))
         );
         let recovered = if self.notifies { self.fetch(select).await? } else { Vec::new() };
@@ -188,11 +187,10 @@ impl Transaction<'_> {
 
     /// Marks and reports some schedules that have not succeeded by their deadline.
     pub(crate) async fn report_late_schedules(&mut self) -> Result<()> {
-        let locked = self.skip_locked();
         let mark = format_sql!(
             "WITH late AS MATERIALIZED (
                 SELECT name FROM schedules WHERE late_at > 0 AND late_at <= +$1
-                LIMIT {BULK_LIMIT}{locked}
+                LIMIT {BULK_LIMIT}
             )
             UPDATE schedules SET late_at = 0, is_late = 1 WHERE name IN (SELECT name FROM late)
             RETURNING name, succeeded_at",
@@ -241,14 +239,13 @@ impl Transaction<'_> {
         &mut self,
         time: Duration,
     ) -> Result<Option<PendingNotification>> {
-        let locked = self.skip_locked();
         // A due time beyond the longest delay must come from a clock that was running ahead.
         let claim = format_sql!(
             "UPDATE notifications SET attempts = attempts + 1, next_at = $1 + $2 WHERE id = (
                 SELECT id FROM notifications AS own WHERE (next_at <= $1 OR next_at > $1 + 600000)
                     AND (schedule = '' OR NOT EXISTS (SELECT 1 FROM notifications AS other
                         WHERE other.schedule = own.schedule AND other.id < own.id))
-                ORDER BY id LIMIT 1{locked})
+                ORDER BY id LIMIT 1)
              RETURNING id, body, attempts",
             self.now,
             time.as_millis() as i64

@@ -13,7 +13,6 @@ impl Transaction<'_> {
     ///
     /// A task that must stay is marked, so that it is not read again until its schedule runs.
     pub(crate) async fn delete_old(&mut self, ended_before: i64) -> Result<usize> {
-        let locked = self.skip_locked();
         let later_runs = KEPT_RUNS - 1;
         let select = format_sql!(
             "SELECT id, CASE WHEN schedule = '' THEN 0
@@ -24,7 +23,7 @@ impl Transaction<'_> {
                 ELSE 1 END AS is_recent, parent
              FROM tasks WHERE state {IS_FINISHED} AND is_kept = 0 AND finished_at < $1
                 AND id NOT IN (SELECT holder.id FROM {HOLDERS})
-             ORDER BY finished_at LIMIT {BULK_LIMIT}{locked}",
+             ORDER BY finished_at LIMIT {BULK_LIMIT}",
             ended_before
         );
         let old = self.fetch(select).await?;

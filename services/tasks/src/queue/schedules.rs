@@ -34,7 +34,7 @@ const LOCKED: &str = formatcp!(
 /// Returns the parent span for the tasks of a new run, given the name of its schedule.
 type RunSpan<'a> = &'a (dyn Fn(&str) -> Span + Sync);
 
-/// A schedule whose row this transaction has locked.
+/// A schedule that no other master can change until this transaction ends.
 struct LockedSchedule {
     schedule: Schedule,
     next_at: i64,
@@ -122,8 +122,7 @@ impl Transaction<'_> {
         if check_name("name", name).is_err() {
             return Ok(None);
         }
-        let locked = self.for_update();
-        let select = format_sql!("SELECT {LOCKED} FROM schedules WHERE name = $1{locked}", name);
+        let select = format_sql!("SELECT {LOCKED} FROM schedules WHERE name = $1", name);
         self.fetch_first(select).await?.as_ref().map(LockedSchedule::new).transpose()
     }
 
@@ -205,10 +204,9 @@ impl Transaction<'_> {
         awake_since: i64,
         run_span: RunSpan<'_>,
     ) -> Result<()> {
-        let locked = self.skip_locked();
         let select = format_sql!(
             "SELECT {LOCKED} FROM schedules WHERE next_at <= +$1
-             ORDER BY next_at LIMIT {BULK_LIMIT}{locked}",
+             ORDER BY next_at LIMIT {BULK_LIMIT}",
             self.now
         );
         let mut due = Vec::new();
@@ -346,10 +344,9 @@ impl Transaction<'_> {
 
     /// Finds the next time again for some schedules that were planned when the clock was ahead.
     pub(crate) async fn rewind_schedules(&mut self) -> Result<()> {
-        let locked = self.skip_locked();
         let select = format_sql!(
             "SELECT definition, next_at, last, checked_at FROM schedules WHERE checked_at > +$1
-             ORDER BY checked_at LIMIT {BULK_LIMIT}{locked}",
+             ORDER BY checked_at LIMIT {BULK_LIMIT}",
             self.now + CLOCK_TOLERANCE_MS
         );
         let mut changes = Vec::new();

@@ -116,10 +116,6 @@ impl Transaction<'_> {
         if self.unsettled.schedules.is_empty() && self.unsettled.keys.is_empty() {
             return Ok(());
         }
-        if self.is_shared {
-            // Masters admit tasks one at a time, so each sees what the previous one committed.
-            self.execute(sql!("SELECT 1 FROM pg_advisory_xact_lock(1)")).await?;
-        }
         self.admit_scheduled().await?;
         self.admit_limited().await
     }
@@ -141,11 +137,10 @@ impl Transaction<'_> {
 
     /// Moves the tasks that no longer wait to the next gate, and ends those marked as cancelled.
     async fn start_due(&mut self) -> Result<()> {
-        let locked = self.skip_locked();
         let start = format_sql!(
             "WITH due AS MATERIALIZED (
                 SELECT id FROM tasks WHERE state = {WAITING} AND pending = 0 AND run_at <= +$1
-                ORDER BY run_at LIMIT {BULK_LIMIT}{locked}
+                ORDER BY run_at LIMIT {BULK_LIMIT}
             )
             UPDATE tasks SET finished_at = $1 * is_cancelled, state = CASE
                 WHEN is_cancelled = 1 THEN {CANCELLED} WHEN schedule <> '' THEN {AWAITS_TURN}

@@ -181,15 +181,14 @@ impl Transaction<'_> {
                 };
             }
         }
-        let awaited = self.lock_dependencies(&task.spec.after).await?;
+        let awaited = self.mark_dependencies(&task.spec.after).await?;
         let id = self.insert_waiting(&[task], awaited.len()).await?[0];
         self.add_dependencies(id, &awaited).await?;
         Ok(id)
     }
 
-    /// Marks tasks as dependencies of another one, which also keeps them from finishing
-    /// concurrently. Returns those that have not finished.
-    pub(super) async fn lock_dependencies(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+    /// Marks tasks as dependencies of another one. Returns those that have not finished.
+    pub(super) async fn mark_dependencies(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
@@ -227,9 +226,8 @@ impl Transaction<'_> {
         if workers.is_empty() {
             return Ok(());
         }
-        let locked = self.skip_locked();
         let select = format_sql!(
-            "SELECT {ASSIGNMENT} FROM tasks WHERE state = {READY} AND target = '*' LIMIT 10{locked}"
+            "SELECT {ASSIGNMENT} FROM tasks WHERE state = {READY} AND target = '*' LIMIT 10"
         );
         for row in self.fetch(select).await? {
             let Assignment { attempt_id, spec, parent_span } = assignment(&row)?;

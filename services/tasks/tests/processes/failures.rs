@@ -17,7 +17,8 @@ use proto::ensemble::tasks::v1::task_service_client::TaskServiceClient;
 use proto::ensemble::tasks::v1::worker_service_client::WorkerServiceClient;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use shim::{Cause, CommandExit, Launch, ShimRequest};
-use tasks::task::{Spec, State};
+use tasks::client::Client;
+use tasks::task::{Filter, Spec, State};
 use testing::process::{free_address, isolated};
 use testing::wait::{self, until_logged};
 use tokio_stream::StreamExt as _;
@@ -261,6 +262,25 @@ async fn task_keeps_running_while_either_of_two_masters_is_paused() {
         master.signal(Signal::CONT);
     }
     task.finish(&cluster, 1..=1).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL; run it with --ignored"]
+async fn simultaneous_requests_to_two_masters_take_effect_one_after_the_other() {
+    let database = Postgres::start(&free_address()).await.unwrap();
+    let cluster = JobRunner::start_all(2, 0, &[("TASKS_DATABASE", &database.url())]);
+    let [one, other] = [0, 1].map(|master| {
+        let address = [cluster.masters.address(master).to_owned()];
+        Client::new(Connector::new(None), &address, wait::DEADLINE, None).unwrap()
+    });
+    for round in 0..100 {
+        let spec = || Spec { key: format!("key-{round}"), ..shell_command("true") };
+        let (first, second) = tokio::try_join!(one.submit(spec()), other.submit(spec())).unwrap();
+        assert_eq!(first, second);
+        let task = || Filter { ids: vec![first], ..Filter::default() };
+        let counts = tokio::try_join!(one.cancel(task()), other.cancel(task())).unwrap();
+        assert_eq!(counts.0 + counts.1, 1, "round {round}");
+    }
 }
 
 #[tokio::test]
