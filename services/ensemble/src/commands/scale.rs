@@ -43,7 +43,7 @@ use crate::terminal::wrap::print_line;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The deadline of one request to the system, in seconds.
-const REQUEST_TIMEOUT: f64 = 5.0;
+pub(super) const REQUEST_TIMEOUT: f64 = 5.0;
 /// The minimum time between progress messages, and before the first one.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the remaining nodes get to show that they work without a node before it is restarted.

@@ -6,15 +6,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use chassis::clock::Stopwatch;
 use chassis::platform::{Signal, send_signal};
+use system::membership::{Departure, Progress};
 use tokio::time::sleep;
 
+use super::scale::REQUEST_TIMEOUT;
+use super::system::frontend::Terminal;
 use super::up;
 use crate::cluster::targets::Candidates;
 use crate::cluster::{containers, sizes, startup, textbook};
 use crate::compose::roles::system_of;
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
-use crate::supervisor::state::{Phase, State, StateDirectory};
+use crate::supervisor::state::{Phase, ServiceState, State, StateDirectory};
 use crate::terminal::notify;
 use crate::terminal::time::short;
 use crate::terminal::wrap::print_line;
@@ -120,10 +123,14 @@ pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<
     let (in_turn, together): (Vec<_>, Vec<_>) =
         target.state.names().into_iter().partition(takes_turns);
     warn_if_data_is_lost(&cluster, &together);
+    resume(&target.state);
     for names in [&together[..]].into_iter().chain(in_turn.chunks(1)) {
+        let step =
+            Target::of(target.directory.clone(), cluster.clone().only(names), target.timeout);
+        if in_turn.len() > 1 && names != together {
+            step.wait_until_drained(context).await?;
+        }
         if !names.is_empty() {
-            let step =
-                Target::of(target.directory.clone(), cluster.clone().only(names), target.timeout);
             step.stop().await?;
             step.start().await?;
         }
@@ -233,6 +240,24 @@ impl Target {
     async fn warn_if_data_is_lost(&self) -> Result<()> {
         warn_if_data_is_lost(&self.cluster_state().await?, &self.state.names());
         Ok(())
+    }
+
+    /// Waits until the only service is not the only one with some data, as `scale` does.
+    async fn wait_until_drained(&self, context: &Context) -> Result<()> {
+        let ServiceState { service, role, .. } = &self.state.services[0];
+        let system = system_of(service).context("a node belongs to a system")?;
+        let nodes = self.cluster_state().await?.nodes(role).into_iter();
+        let (leaving, staying): (Vec<_>, _) = nodes.partition(|node| node.service == *service);
+        let departure = Departure { next: leaving[0].clone(), leaving, staying };
+        let terminal = Terminal::with_timeout(REQUEST_TIMEOUT, system, context).await?;
+        loop {
+            let reason = match (catalog::membership(system).drain)(&terminal, &departure).await {
+                Ok(Progress::Done) => return Ok(()),
+                Ok(Progress::Blocked(reason) | Progress::Working(reason)) => reason,
+                Err(failure) => failure.to_string(),
+            };
+            self.sleep_or_fail(|| format!("{service} was not restarted, because {reason}")).await?;
+        }
     }
 
     async fn stop(&self) -> Result<()> {

@@ -14,8 +14,9 @@ pub(crate) static MEMBERSHIP: Membership = Membership {
 async fn drain(frontend: &dyn Frontend, departure: &Departure) -> Result<Progress, Failure> {
     let Departure { staying, next, .. } = departure;
     for other in staying {
-        let (leaving, other): (View, View) =
-            tokio::try_join!(view(frontend, next), view(frontend, other))?;
+        let (leaving, other) = tokio::join!(view(frontend, next), view::<View>(frontend, other));
+        let leaving: View = leaving?;
+        let Ok(other) = other else { continue };
         // The textbook version has no anti-entropy, so its nodes may never become equal.
         if leaving.is_textbook || leaving.checksum == other.checksum {
             return Ok(Progress::Done);
