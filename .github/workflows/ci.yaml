@@ -32,12 +32,7 @@ jobs:
           - { name: test, command: cargo test --workspace --locked }
           - { name: check, command: scripts/check --without-tests }
           - { name: simulations, command: scripts/simulations }
-          - name: ignored
-            # The tests of other users need root.
-            command: >-
-              CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="sudo --preserve-env"
-              cargo test --workspace --locked --test binary -- --ignored other_users
-              && cargo test --workspace --locked --tests -- --ignored --skip other_users
+          - { name: ignored, command: cargo test --workspace --locked --tests -- --ignored }
           - name: containers
             command: scripts/e2e ${{ inputs.e2e-options }} -m "not kubernetes"
           - name: kubernetes

@@ -14,6 +14,7 @@ from support import cli
 from support.wait import TIMEOUT
 
 FIRST_USER_ID = 61001
+SETTING = "ENSEMBLE_OTHER_USERS"
 
 
 class User:
@@ -92,20 +93,54 @@ def test_another_user_can_use_neither_the_console_nor_the_master_of_tasks(new_us
     variables = owner.variables()
     console = variables["ENSEMBLE_CONSOLE_ADDRESS"]
     post = "-H content-type:application/json -d"
-    for request, rejection in [
-        (f"{console}/traces", "401"),
-        (f"""{console}/control {post} '{{"verb":"start","name":"tasks-master"}}'""", "401"),
-        (f"""{variables["ENSEMBLE_TASKS_REST_ADDRESS"]}/tasks {post} '{{"cmd":"id"}}'""", "403"),
+    for request in [
+        f"{console}/traces",
+        f"""{console}/control {post} '{{"verb":"start","name":"tasks-master"}}'""",
+        f"""{variables["ENSEMBLE_TASKS_REST_ADDRESS"]}/tasks {post} '{{"cmd":"id"}}'""",
     ]:
         curl = f"curl --silent --output /dev/null --write-out '%{{http_code}}' {request}"
         assert owner.run(curl).startswith("20"), request
-        assert other.run(curl) == rejection, request
+        assert other.run(curl) == "403", request
     master = variables["ENSEMBLE_TASKS_MASTER_ADDRESS"]
     run = f"ensemble tasks --endpoints {master} --timeout {TIMEOUT} run -- id -u"
     assert owner.run(run).strip() == str(owner.id)
     assert "belongs to another user" in other.run(f"! {run} 2>&1")
     foreign_home = f"! ENSEMBLE_HOME={owner.home} ensemble ps"
     assert "belongs to another user" in other.run(f"{foreign_home} 2>&1")
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("setting", ["", "on"])
+def test_every_protocol_serves_another_user_only_with_the_setting(new_user, setting):
+    owner, other = new_user(0), new_user(1)
+    owner.run(f"{SETTING}={setting} ensemble up text primes transfer --detach")
+    owner.run("echo private >notes; ensemble transfer put notes")
+    variables = owner.variables()
+    text, primes, transfer = (
+        variables[f"ENSEMBLE_{name}_ADDRESS"] for name in ["TEXT", "PRIMES", "TRANSFER"]
+    )
+    for command, response in [
+        (f"ensemble text --endpoints {text} --timeout {TIMEOUT} reverse abc", "cba"),
+        (f"exec 3<>/dev/tcp/{primes.replace(':', '/')}; echo 7 >&3; head -c 7 <&3", "7 is"),
+        (f"ensemble transfer get {transfer}/notes copy && cat copy", "private"),
+    ]:
+        assert response in owner.run(command)
+        output = other.run(f"{{ {command}; }} 2>&1 || true")
+        assert (response in output) == bool(setting), output
+        assert setting or SETTING in output or output == "error:", output
+    other.run(f"ensemble health {text}; curl --fail --silent {text}/metrics")
+
+
+@pytest.mark.smoke
+def test_token_admits_another_user_only_where_it_is_checked(new_user):
+    owner, other = new_user(0), new_user(1)
+    owner.run("TASKS_TOKEN=secret ensemble up tasks --detach")
+    variables = owner.variables()
+    curl = "curl --silent -H 'authorization: Bearer secret'"
+    other.run(f"{curl} --fail {variables['ENSEMBLE_TASKS_REST_ADDRESS']}/tasks")
+    assert "log in" in other.run(f"{curl} {variables['ENSEMBLE_CONSOLE_ADDRESS']}/traces")
+    crash = f"{variables['ENSEMBLE_TASKS_MASTER_ADDRESS']}/ensemble.faults.v1.FaultService/Crash"
+    assert SETTING in other.run(f"{curl} {crash}")
 
 
 @pytest.mark.smoke

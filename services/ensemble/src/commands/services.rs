@@ -114,10 +114,14 @@ pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<
         let Some(node) = cluster.service(name).filter(|node| node.pid.is_some()) else {
             return false;
         };
+        let will_run = |other: &&ServiceState| {
+            let is_target = target.state.service(&other.service).is_some();
+            other.role == node.role && (other.pid.is_some() || is_target)
+        };
         // A textbook node never catches up.
         let is_textbook = |system| textbook::runs_textbook(&cluster, system) == Some(true);
         catalog::in_memory_roles().any(|role| role == node.role)
-            && cluster.nodes(&node.role).len() > 1
+            && cluster.services.iter().filter(will_run).count() > 1
             && !system_of(name).is_some_and(is_textbook)
     };
     let (in_turn, together): (Vec<_>, Vec<_>) =

@@ -13,8 +13,6 @@ mod histories;
 mod keys;
 mod logs;
 mod maelstrom;
-#[cfg(target_os = "linux")]
-mod other_users;
 mod overlay;
 mod pods;
 mod processes;

@@ -33,6 +33,7 @@ def call(token: str, path: str, body: dict | None = None) -> bytes:
         return response.read()
 
 
+@pytest.mark.smoke
 def test_command_with_the_generated_token_runs_in_an_unprivileged_shell(running):
     with running("tasks", *SERVICES):
         token = generated_token()
