@@ -121,8 +121,8 @@ def test_every_protocol_serves_another_user_only_with_the_setting(new_user, sett
     )
     for command, response in [
         (f"ensemble text --endpoints {text} --timeout {TIMEOUT} reverse abc", "cba"),
-        (f"exec 3<>/dev/tcp/{primes.replace(':', '/')}; echo 7 >&3; head -c 7 <&3", "7 is"),
-        (f"ensemble transfer get {transfer}/notes copy && cat copy", "private"),
+        (f"exec 3<>/dev/tcp/{primes.replace(':', '/')}; echo 7 >&3; head -c 6 <&3", "is pri"),
+        (f"ensemble transfer get {transfer}/notes && cat notes", "private"),
     ]:
         assert response in owner.run(command)
         output = other.run(f"{{ {command}; }} 2>&1 || true")
