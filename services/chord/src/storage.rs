@@ -214,6 +214,22 @@ mod tests {
         }
     }
 
+    /// The sample is from a single node that saved `kept` and `gone`, removed `gone`, and was
+    /// killed. Most of the log's trailing zeros have been removed.
+    #[test]
+    fn directory_of_format_1_keeps_its_keys() {
+        let directory = samples::copy("single-node-fec8e2cb");
+        let (_, stored) = Storage::open(directory.path(), SAMPLE_RING, u64::MAX).unwrap();
+        let Membership { me, bits, .. } = stored.membership().unwrap().clone();
+        assert_eq!(&*me.address, "127.0.0.1:45001");
+        let random = StdRng::seed_from_u64(0);
+        let node = Chord::restore(Config::new(me, bits), Vec::new(), stored, random);
+        let value = node.value(Id(2_189_310_299_878_276_472), &"kept".into());
+        assert_eq!(value, Some(&"value".into()));
+        let view = protocol::Protocol::view(&node);
+        assert_eq!(view.keys + view.replica_keys, 1);
+    }
+
     #[test]
     fn newer_format_or_unknown_record_is_not_called_damaged() {
         let directory = samples::copy("format-1-fec8e2cb");

@@ -331,3 +331,16 @@ async fn commands_lock_and_unlock() {
     let checked = other.succeed("check --during 1").await;
     assert_ne!(checked.json[0][0]["passed"], false, "{checked:?}");
 }
+
+#[tokio::test]
+async fn fencing_tokens_keep_growing_after_an_upgrade() {
+    const LAST_GRANTED: u64 = 3_001_000_000_001;
+    let mut ring = nodes(3);
+    for file in ["l1.round", "l2.round", "l3.round"] {
+        let stored = testing::samples::path("ring-fec8e2cb").join(file);
+        std::fs::copy(stored, ring.directory().join(file)).expect("copied");
+    }
+    ring.run_all(1..=3);
+    let first = lock_and_unlock(&ring, 1).await;
+    assert!(LAST_GRANTED < first, "{first}");
+}

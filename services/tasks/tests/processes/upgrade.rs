@@ -16,7 +16,7 @@ use tasks::task::{Spec, State};
 use testing::process::free_address;
 use testing::samples;
 
-use crate::cluster::{DEADLINE, JobRunner};
+use crate::cluster::{DEADLINE, JobRunner, shell_command};
 use crate::postgres::Postgres;
 
 /// Each sample, with its last task.
@@ -116,4 +116,32 @@ async fn database_and_results_of_a_newer_version_are_rejected_and_left_untouched
     let log = cluster.workers.spawn(0, &[]).expect_failure(DEADLINE).await;
     assert!(log.contains("it holds no session id"), "{log}");
     assert!(fs::read(format!("{database}-wal")).unwrap_or_default().is_empty());
+}
+
+/// Task 1 has succeeded, task 2 has failed twice, task 3 is queued, and task 4 waits for task 3.
+/// The schedule `nightly` is paused.
+#[tokio::test]
+async fn stored_database_keeps_its_results_and_runs_its_queued_tasks() {
+    let directory = samples::copy("small-fec8e2cb");
+    let database = directory.path().join("version-5.db").display().to_string();
+    // Without it, the master would delete the old results.
+    let retention = ("TASKS_RETENTION_HOURS", "1000000");
+    let cluster = JobRunner::start(1, &[("TASKS_DATABASE", &database), retention]);
+    let client = cluster.client();
+    let shell = cluster.shell();
+
+    cluster.until(4, |task| task.state == State::Succeeded).await;
+    for (id, output) in [(1, "hello"), (3, "kept"), (4, "after")] {
+        assert_eq!(shell.succeed(&format!("output {id}")).await.text.trim_end(), output);
+    }
+    let failed = client.show(2).await.unwrap().task;
+    assert_eq!((failed.state, failed.attempt, failed.exit_code), (State::Failed, 2, Some(7)));
+    let labels = [("team".to_owned(), "web".to_owned())].into();
+    let repeated = Spec { key: "first".into(), labels, ..shell_command("echo hello") };
+    assert_eq!(client.submit(repeated).await.unwrap(), 1);
+
+    let schedule = &client.schedules().await.unwrap()[0];
+    assert_eq!((&*schedule.time_zone, schedule.paused), ("Europe/Berlin", true));
+    assert_eq!(client.run_schedule("nightly").await.unwrap(), 5);
+    cluster.until(5, |task| task.state == State::Succeeded).await;
 }

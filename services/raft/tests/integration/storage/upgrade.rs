@@ -10,11 +10,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use proto::ensemble::raft::v1::backup_chunk::Lease;
+use proto::mvccpb::KeyValue;
 use protocol::NodeId;
+use raft::bolt::BackupReader;
 use raft::storage::{Owner, Storage, recover};
 use raft_protocol::{Config, Configuration, StateMachine as _};
 use raft_store::replicated::{Entry, Raft, Record, Snapshot};
-use raft_store::{Counts, Store, StoreChunk};
+use raft_store::{Counts, Item, LeaseId, Store, StoreChunk};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
@@ -248,4 +251,54 @@ fn directory_of_a_newer_version_or_another_node_is_left_alone() {
     fs::write(directory.path().join("meta.new"), "").unwrap();
     let error = rejection(directory.path(), 1);
     assert!(error.contains("a newer version of Ensemble wrote it in format 5"), "{error}");
+}
+
+fn open_single_node(directory: &Path) -> (Storage, Snapshot) {
+    let owner = Owner { initial_members: [NodeId(2)].into(), ..owner() };
+    let (storage, records) = Storage::open(directory, &owner).unwrap();
+    let config = Config::new(owner.node);
+    let random = StdRng::seed_from_u64(0);
+    let raft = Raft::new(config, Configuration::default(), records, random);
+    (storage, raft.into_snapshot_of_log())
+}
+
+#[tokio::test]
+async fn directory_of_format_3_keeps_its_keys_leases_and_history() {
+    let directory = copy(&path("single-node-fec8e2cb"));
+    let (storage, Snapshot { state, .. }) = open_single_node(directory.path());
+    for (key, value, create_revision, mod_revision, version, lease) in
+        [("a", "2", 2, 3, 2, None), ("c", "6", 6, 6, 1, None), ("leased", "5", 5, 5, 1, Some(12))]
+    {
+        let value = value.into();
+        let lease = lease.map(LeaseId);
+        let item = Item { value, create_revision, mod_revision, version, lease };
+        assert_eq!(state.get(&key.into()), Some(&item), "{key}");
+    }
+    assert_eq!((state.summary().keys, state.summary().leases), (3, 1));
+    let history: Vec<_> = state.changes().events.iter().map(|event| event.revision).collect();
+    assert_eq!(history, [3, 4, 5, 6, 7]);
+    storage.close().await.unwrap();
+}
+
+#[test]
+fn stored_backup_keeps_its_keys_and_leases() {
+    let item = |key: &'static str, mod_revision, lease| KeyValue {
+        key: key.into(),
+        value: "v".into(),
+        create_revision: 2,
+        mod_revision,
+        version: 3,
+        lease,
+    };
+    let path = path("small-backup-fec8e2cb/store.backup");
+    let mut backup = BackupReader::open(fs::File::open(path).unwrap()).unwrap();
+    assert_eq!(backup.revision, 7);
+    assert_eq!(backup.leases, [Lease { id: 12, ttl_ms: 60_000 }]);
+    let mut keys = Vec::new();
+    let collect = |pair| {
+        keys.push(pair);
+        Ok(())
+    };
+    backup.for_each_key(collect).unwrap();
+    assert_eq!(keys, [item("leased", 4, 12), item("a", 5, 0)]);
 }
