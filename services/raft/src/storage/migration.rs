@@ -5,6 +5,7 @@
 //! | 1 | It has the store from before etcd's API: see `format_1.rs`. |
 //! | 2 | A restore replaces the data in place: see `format_2.rs`. |
 //! | 3, without a watermark | Its quota is stricter. `format_2.rs` reads it too. |
+//! | 3, with `has_watermark` in `meta` | It may have either quota: see `check_quota_rules_agree`. |
 //! | 3 | Its commands lack the two fields that converted ones need. |
 //!
 //! Each member converts its own directory, without knowing which entries are committed. So every
@@ -21,14 +22,15 @@ mod format_2;
 use std::sync::Arc;
 use std::{fs, io};
 
-use raft_protocol::Index;
+use anyhow::ensure;
+use raft_protocol::{Index, StateMachine as _};
 use raft_store::replicated::Record;
-use raft_store::{StoreError, StoreResponse};
+use raft_store::{Command, Store, StoreError, StoreResponse};
 use serde_json::{Map, Value};
 use tokio::sync::{mpsc, watch};
 use wal::{Directory, Log, Origin, segment};
 
-use super::meta::{FORMAT, Meta};
+use super::meta::{self, FORMAT, Meta};
 use super::replay::{self, LogState};
 use super::writer::Writer;
 use super::{recovered_records, snapshot};
@@ -69,7 +71,12 @@ pub(super) fn run(directory: &Arc<Directory>, meta: &Meta) -> anyhow::Result<()>
             stage(directory, origin, format_2::read(directory, origin)?)?;
         } else {
             // These files stay as they are, so they are only checked.
-            recovered_records(directory, origin, &replay::read(directory, origin)?.0)?;
+            let (log, _) = replay::read(directory, origin)?;
+            let records = recovered_records(directory, origin, &log)?;
+            let text = fs::read_to_string(directory.path.join(meta::NAME)).map_err(failed)?;
+            if text.contains(r#""has_watermark":true"#) {
+                check_quota_rules_agree(directory, &records)?;
+            }
         }
         meta.write(directory).map_err(failed)?;
     }
@@ -116,6 +123,36 @@ fn stage(directory: &Directory, origin: Origin, converted: Converted) -> anyhow:
     let appends = entries.map(|entries| Record::Append(entries.to_vec()));
     let mut records = hard_state.into_iter().chain(snapshot).chain(appends);
     records.try_for_each(|record| writer.write_records(vec![record]))
+}
+
+/// A version with the strict quota created this directory, but a later one may have run it since,
+/// and nothing records that. Either rule will do unless some write depends on it. Then a guess
+/// could lose that write, or revive one that was rejected.
+fn check_quota_rules_agree(directory: &Directory, records: &[Record]) -> anyhow::Result<()> {
+    let mut stores = [Store::default(), Store::default()];
+    for record in records {
+        if let Record::Install(snapshot) | Record::Compact(snapshot) = record {
+            stores.fill(snapshot.state.clone());
+        }
+        let Record::Append(entries) = record else { continue };
+        for entry in entries {
+            let [generous, strict] = [false, true].map(|has_strict_quota| {
+                let command = entry.command().map(|it| Command { has_strict_quota, ..it.clone() });
+                let store = &mut stores[usize::from(has_strict_quota)];
+                store.apply(entry.index, entry.time, command.as_ref()).response
+            });
+            ensure!(
+                generous == strict,
+                "cannot convert data directory {}, because entry {} was written at the edge of the \
+                 quota, and earlier versions disagree about whether it succeeded; the data is \
+                 unchanged, so start the version that last ran it, run `ensemble raft snapshot` \
+                 for this node, and upgrade again",
+                directory.path.display(),
+                entry.index.0
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Whether a directory of format 3 is from before the watermark. Every version that records

@@ -16,8 +16,8 @@ use protocol::NodeId;
 use raft::bolt::BackupReader;
 use raft::storage::{Owner, Storage, recover};
 use raft_protocol::{Config, Configuration, StateMachine as _};
-use raft_store::replicated::{Entry, Raft, Record, Snapshot};
-use raft_store::{Counts, Item, LeaseId, Store, StoreChunk};
+use raft_store::replicated::{Entry, Payload, Raft, Record, Snapshot};
+use raft_store::{Action, Command, Counts, Item, LeaseId, Operation, Store, StoreChunk};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tempfile::TempDir;
@@ -228,6 +228,44 @@ fn log_that_ends_in_the_middle_of_an_in_place_restore_is_not_converted() {
     });
     let error = rejection(directory.path(), 1);
     assert!(error.contains("ends in the middle of `ensemble raft restore`"), "{error}");
+}
+
+/// Only versions with the strict quota wrote `has_watermark`. The deleted key counted toward theirs.
+#[tokio::test]
+async fn write_that_depends_on_an_unknown_quota_rule_is_not_guessed_at() {
+    for (field, bytes, opens) in [
+        ("", 9_500, true),
+        ("\"has_watermark\":true,", 9_500, false),
+        ("\"has_watermark\":true,", 8_000, true),
+    ] {
+        let directory = TempDir::new().unwrap();
+        let directory = directory.path();
+        let actions: [Action; 4] = [
+            Operation::put("old", vec![0; 1_000]).into(),
+            Operation::delete("old").into(),
+            Action::Compact(3),
+            Operation::put("new", vec![0; bytes]).into(),
+        ];
+        let entries = (1..).zip(actions).map(|(index, action)| {
+            let payload = Payload::Command(Command { quota_bytes: 10_000, ..action.into() });
+            Arc::new(Entry { payload, ..(*put(index, 1, b"")).clone() })
+        });
+        let (storage, _) = try_open(directory, 1).unwrap();
+        storage.persist(vec![Record::Append(entries.collect())]).await.unwrap();
+        storage.close().await.unwrap();
+        let meta = fs::read_to_string(directory.join("meta")).unwrap();
+        let meta = meta.lines().last().unwrap().replacen('{', &format!("{{{field}"), 1);
+        let checksum = crc32c::crc32c(meta.as_bytes());
+        fs::write(directory.join("meta"), format!("ensemble-raft 3\n{checksum:08x}\n{meta}\n"))
+            .unwrap();
+        if opens {
+            assert!(replay(directory, 1, Vec::new()).await.state.get(&"new".into()).is_some());
+        } else {
+            assert!(
+                rejection(directory, 1).contains("entry 4 was written at the edge of the quota")
+            );
+        }
+    }
 }
 
 #[test]
