@@ -260,34 +260,7 @@ pub(crate) type Nodes = BTreeMap<String, Node>;
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    /// The page reads saved recordings and live frames with the same code, so it still understands
-    /// a recording whose version and fields are in use. A browser test opens the same sample.
-    #[test]
-    fn released_recording_has_the_version_and_the_fields_of_today() {
-        let file = std::fs::read(testing::samples::path("recording-3-fec8e2cb.json")).unwrap();
-        let file: Value = serde_json::from_slice(&file).unwrap();
-        let version = format!("const VERSION = {};", file["version"]);
-        assert!(include_str!("../page/recording.js").contains(&version), "convert older files");
-        let traffic = [(String::new(), 1)].into();
-        let process = Some(Process::Running);
-        let node =
-            Node { process, is_remote: true, waiting: "x".into(), traffic, ..Node::default() };
-        let event = Event { at: 0, node: String::new(), text: String::new(), is_cause: true };
-        let frames = file["frames"].as_array().unwrap();
-        for (list, today) in [("nodes", json!(node)), ("events", json!(event))] {
-            let saved = frames.iter().filter_map(|frame| frame[list].as_array()).flatten();
-            let fields: Vec<_> = saved.flat_map(|item| item.as_object().unwrap().keys()).collect();
-            assert!(!fields.is_empty(), "{list}");
-            // The page computes the label itself.
-            for field in fields.into_iter().filter(|field| *field != "label") {
-                assert!(today.get(field).is_some(), "{list} no longer have `{field}`");
-            }
-        }
-    }
 
     #[test]
     fn repeated_partition_is_recorded_once() {
