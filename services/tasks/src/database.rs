@@ -2,6 +2,8 @@
 
 mod migration;
 pub(crate) mod state;
+#[cfg(unix)]
+mod tls;
 
 use std::fs::File;
 use std::path::Path;
@@ -194,6 +196,8 @@ pub(crate) struct Database {
     pub(crate) idle_timeout: Duration,
     /// Locks other masters out of an SQLite database.
     _lock: Option<FileLock>,
+    #[cfg(unix)]
+    _relay: tokio::task::JoinSet<()>,
 }
 
 impl Database {
@@ -212,6 +216,8 @@ impl Database {
         let options: AnyConnectOptions =
             url.parse().context("expected a file path or a postgres:// URL")?;
         let options = interpret_as_libpq(options).disable_statement_logging();
+        #[cfg(unix)]
+        let (options, relay) = tls::relay(options)?;
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
         let reader = reader.after_connect(move |connection, _| {
             Box::pin(async move {
@@ -222,8 +228,15 @@ impl Database {
             })
         });
         let reader = reader.acquire_timeout(CONNECT_TIMEOUT).connect_lazy_with(options.clone());
-        let database =
-            Self { options, reader, is_shared, idle_timeout: Duration::ZERO, _lock: lock };
+        let database = Self {
+            options,
+            reader,
+            is_shared,
+            idle_timeout: Duration::ZERO,
+            _lock: lock,
+            #[cfg(unix)]
+            _relay: relay,
+        };
         let started = Instant::now();
         let mut connection = loop {
             match database.connect().await {

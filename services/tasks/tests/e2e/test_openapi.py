@@ -24,11 +24,12 @@ NOBODY = 65534
 
 
 @contextlib.contextmanager
-def master(directory: pathlib.Path, database: str):
+def master(directory: pathlib.Path, database: str, **variables: str):
     """Runs a master during a `with` block. Yields its gRPC address and the URL of REST."""
     address, rest = (f"127.0.0.1:{programs.free_port()}" for _ in range(2))
     settings = {"TASKS_ADDRESS": address, "TASKS_REST_ADDRESS": rest, "TASKS_DATABASE": database}
     command = [cli.build(), "role", "task-master"]
+    settings |= variables
     with programs.Process(directory / "master.log", *command, TASKS_TOKEN=TOKEN, **settings) as it:
 
         def is_healthy() -> bool:
@@ -42,7 +43,7 @@ def master(directory: pathlib.Path, database: str):
 
 
 @contextlib.contextmanager
-def postgres():
+def postgres(*settings: str):
     """Runs PostgreSQL with an empty database during a `with` block. Yields its URL."""
     debian = map(str, pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"))
     initdb = pathlib.Path(max(debian, default=None) or programs.find("initdb"))
@@ -57,6 +58,7 @@ def postgres():
         create = ["--username=test", "--auth=trust", "--no-sync", "--encoding=UTF8", "--locale=C"]
         subprocess.run([initdb, *create], check=True, timeout=TIMEOUT, **options)
         serve = ["-c", "listen_addresses=127.0.0.1", "-c", "fsync=off", "-p", port, "-k", ""]
+        serve += [f"--{setting}" for setting in settings]
         with subprocess.Popen([initdb.with_name("postgres"), *serve], **options) as server:
             try:
                 probe = [initdb.with_name("pg_isready"), "--quiet", "--dbname", url]
@@ -161,3 +163,39 @@ def test_responses_match_the_description(database, tmp_path):
         command = [schemathesis, "--no-color", "--config-file", CONFIG, "run"]
         arguments = [f"{url}/openapi.json", "--header", f"Authorization: Bearer {TOKEN}"]
         subprocess.run([*command, *arguments], cwd=tmp_path, check=True, timeout=topology.TIMEOUT)
+
+
+def test_only_sslrootcert_vouches_for_the_database(tmp_path):
+    with tempfile.TemporaryDirectory() as keys:
+        key = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        script = f"""for n in right wrong; do {key} -subj /CN=$n -keyout $n.key -out $n.crt; done
+            {key} -subj /CN=db -CA right.crt -CAkey right.key -keyout db.key -out db.crt \\
+                -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost
+            [ $(id -u) != 0 ] || chown -R {NOBODY} ."""
+        subprocess.run(["sh", "-ec", script], cwd=keys, check=True, timeout=TIMEOUT)
+        # The machine trusts the database's authority.
+        trust = {"SSL_CERT_FILE": f"{keys}/right.crt"}
+        files = f"ssl_cert_file={keys}/db.crt", f"ssl_key_file={keys}/db.key"
+        with postgres("ssl=on", *files) as by_address, contextlib.ExitStack() as running:
+            by_name = by_address.replace("127.0.0.1", "localhost")
+            refused = []
+            for number, (server, mode, root, error) in enumerate(
+                [
+                    (by_address, "verify-ca", "wrong", "UnknownIssuer"),
+                    (by_address, "require", "wrong", "UnknownIssuer"),
+                    (by_address, "verify-full", "right", "not valid for name"),
+                    (by_address, "verify-ca", "right", None),
+                    (by_name, "verify-full", "right", None),
+                ]
+            ):
+                url = f"{server}?sslmode={mode}&sslrootcert={keys}/{root}.crt"
+                if error is None:
+                    running.enter_context(master(tmp_path, url, **trust))
+                    continue
+                settings = {"TASKS_DATABASE": url, **trust}
+                for name in "TASKS_ADDRESS", "TASKS_REST_ADDRESS":
+                    settings[name] = f"127.0.0.1:{programs.free_port()}"
+                log, command = tmp_path / f"{number}.log", [cli.build(), "role", "task-master"]
+                running.enter_context(programs.Process(log, *command, **settings))
+                refused.append((log, error))
+            wait_until("the others give up", lambda: all(e in it.read_text() for it, e in refused))
