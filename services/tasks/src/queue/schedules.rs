@@ -24,8 +24,8 @@ const RUNS_LIMIT: i64 = 1_000;
 const CLOCK_TOLERANCE_MS: i64 = 5_000;
 /// As in Debian's cron, fixed times don't run again if the clock goes back by less than this.
 const CORRECTION_MS: i64 = 3 * 60 * 60 * 1_000;
-/// The columns that [`LockedSchedule::new`] reads.
-const LOCKED: &str = formatcp!(
+/// The columns that [`StoredSchedule::new`] reads.
+const COLUMNS: &str = formatcp!(
     "definition, next_at, last, runs, coalesce((SELECT id FROM tasks
     WHERE schedule = name AND schedule <> '' AND state {IS_UNFINISHED} ORDER BY id LIMIT 1), 0)
     AS unfinished, rewound_from"
@@ -34,8 +34,8 @@ const LOCKED: &str = formatcp!(
 /// Returns the parent span for the tasks of a new run, given the name of its schedule.
 type RunSpan<'a> = &'a (dyn Fn(&str) -> Span + Sync);
 
-/// A schedule that no other master can change until this transaction ends.
-struct LockedSchedule {
+/// A schedule with the state of its runs.
+struct StoredSchedule {
     schedule: Schedule,
     next_at: i64,
     /// The number of its last run.
@@ -47,7 +47,7 @@ struct LockedSchedule {
     late_at: i64,
 }
 
-impl LockedSchedule {
+impl StoredSchedule {
     fn new(row: &AnyRow) -> Result<Self> {
         Ok(Self {
             schedule: schedule(row)?,
@@ -118,12 +118,12 @@ impl LockedSchedule {
 }
 
 impl Transaction<'_> {
-    async fn lock_schedule(&mut self, name: &str) -> Result<Option<LockedSchedule>> {
+    async fn read_schedule(&mut self, name: &str) -> Result<Option<StoredSchedule>> {
         if check_name("name", name).is_err() {
             return Ok(None);
         }
-        let select = format_sql!("SELECT {LOCKED} FROM schedules WHERE name = $1", name);
-        self.fetch_first(select).await?.as_ref().map(LockedSchedule::new).transpose()
+        let select = format_sql!("SELECT {COLUMNS} FROM schedules WHERE name = $1", name);
+        self.fetch_first(select).await?.as_ref().map(StoredSchedule::new).transpose()
     }
 
     /// Adds or replaces a schedule, and returns it with `next_at` set. If its times are unchanged,
@@ -135,10 +135,10 @@ impl Transaction<'_> {
     ) -> Result<Schedule> {
         let first = new.check(self.now)?;
         new.tasks().try_for_each(|(_, spec)| NewTask::new(spec.clone()).map(drop))?;
-        let old = self.lock_schedule(&new.name).await?;
+        let old = self.read_schedule(&new.name).await?;
         let was_paused = old.as_ref().is_some_and(|old| old.schedule.paused);
         let new = Schedule { paused: new.paused || (keep_paused && was_paused), ..new.clone() };
-        let is_same = |old: &LockedSchedule| {
+        let is_same = |old: &StoredSchedule| {
             (&old.schedule.cron, &old.schedule.time_zone) == (&new.cron, &new.time_zone)
         };
         let next_at = match old.filter(is_same) {
@@ -160,13 +160,13 @@ impl Transaction<'_> {
 
     /// Pauses or resumes a schedule.
     pub(crate) async fn pause_schedule(&mut self, name: &str, paused: bool) -> Result<Schedule> {
-        let locked = self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
-        self.put_schedule(&Schedule { paused, ..locked.schedule }, false).await
+        let stored = self.read_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        self.put_schedule(&Schedule { paused, ..stored.schedule }, false).await
     }
 
     /// Removes a schedule and its runs. Its tasks stay.
     pub(crate) async fn remove_schedule(&mut self, name: &str) -> Result<()> {
-        self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        self.read_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
         for remove in [
             "DELETE FROM schedules WHERE name = $1",
             "DELETE FROM runs WHERE schedule = $1",
@@ -180,7 +180,7 @@ impl Transaction<'_> {
     /// Starts a run now, or finds the one with the same key. Returns its first task. `span` is
     /// the request's span, whose trace the run joins.
     pub(crate) async fn run_schedule(&mut self, name: &str, key: &str, span: &Span) -> Result<i64> {
-        let mut locked = self.lock_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
+        let mut stored = self.read_schedule(name).await?.ok_or_else(|| no_schedule(name))?;
         if !key.is_empty() {
             check_name("key", key)?;
             let existing = sql!("SELECT id FROM tasks WHERE key = $1 AND key <> ''", key);
@@ -188,14 +188,14 @@ impl Transaction<'_> {
                 return Ok(row.get("id"));
             }
         }
-        if let Some(id) = locked.blocked_by() {
+        if let Some(id) = stored.blocked_by() {
             return Err(Error::Conflict(format!(
                 "task {id} of {name} has not finished, and the overlap policy is `skip`; wait for \
                  the task or cancel it"
             )));
         }
-        locked.new_runs.push((self.now, None));
-        Ok(self.create_runs(&[locked], key, &|_| span.clone()).await?[0])
+        stored.new_runs.push((self.now, None));
+        Ok(self.create_runs(&[stored], key, &|_| span.clone()).await?[0])
     }
 
     /// Creates runs for a batch of due schedules. A master has been up since `awake_since`.
@@ -205,7 +205,7 @@ impl Transaction<'_> {
         run_span: RunSpan<'_>,
     ) -> Result<()> {
         let select = format_sql!(
-            "SELECT {LOCKED} FROM schedules WHERE next_at <= +$1
+            "SELECT {COLUMNS} FROM schedules WHERE next_at <= +$1
              ORDER BY next_at LIMIT {BULK_LIMIT}",
             self.now
         );
@@ -213,7 +213,7 @@ impl Transaction<'_> {
         let mut runs = 0;
         let mut rewound = Vec::new();
         for row in self.fetch(select).await? {
-            let mut schedule = LockedSchedule::new(&row)?;
+            let mut schedule = StoredSchedule::new(&row)?;
             if schedule.next_at <= row.get("rewound_from") {
                 rewound.push((schedule.schedule.name.clone(), schedule.next_at));
             }
@@ -238,7 +238,7 @@ impl Transaction<'_> {
     /// schedule and its first new time.
     async fn skip_repeated_times(
         &mut self,
-        due: &mut [LockedSchedule],
+        due: &mut [StoredSchedule],
         rewound: String,
     ) -> Result<()> {
         let new = table("own TEXT, since BIGINT");
@@ -251,7 +251,7 @@ impl Transaction<'_> {
         let found = self.fetch(select).await?;
         let found: BTreeSet<(String, i64)> =
             found.iter().map(|row| (row.get("schedule"), row.get("planned_at"))).collect();
-        for LockedSchedule { schedule, new_runs, late_at, .. } in due {
+        for StoredSchedule { schedule, new_runs, late_at, .. } in due {
             for (time, skipped) in new_runs {
                 if found.contains(&(schedule.name.clone(), *time)) {
                     *skipped = Some("it already ran before the clock was set back".to_owned());
@@ -265,12 +265,12 @@ impl Transaction<'_> {
     /// Stores the new runs and the next time of schedules. Returns the ids of the new tasks.
     async fn create_runs(
         &mut self,
-        due: &[LockedSchedule],
+        due: &[StoredSchedule],
         key: &str,
         run_span: RunSpan<'_>,
     ) -> Result<Vec<i64>> {
-        let replacing = due.iter().filter(|locked| locked.replaces());
-        let names: Vec<_> = replacing.map(|locked| &locked.schedule.name).collect();
+        let replacing = due.iter().filter(|stored| stored.replaces());
+        let names: Vec<_> = replacing.map(|stored| &stored.schedule.name).collect();
         if !names.is_empty() {
             let select = sql!(
                 "SELECT id FROM tasks
@@ -282,13 +282,13 @@ impl Transaction<'_> {
         }
         let tasks: Vec<_> = due
             .iter()
-            .flat_map(|locked| locked.new_tasks(key, self.broadcasts, run_span))
+            .flat_map(|stored| stored.new_tasks(key, self.broadcasts, run_span))
             .collect();
         let ids = self.insert(&tasks.iter().collect::<Vec<_>>()).await?;
         let mut unused = &ids[..];
         let mut runs = Vec::new();
         let mut schedules = Vec::new();
-        for LockedSchedule { schedule, next_at, runs: number, new_runs, late_at, .. } in due {
+        for StoredSchedule { schedule, next_at, runs: number, new_runs, late_at, .. } in due {
             let name = &schedule.name;
             let mut number = *number;
             let mut last = 0;
