@@ -16,10 +16,9 @@ use crate::master::{self, Master, Metrics};
 use crate::notifier::Notifier;
 use crate::rest;
 use crate::service::Service;
-use crate::task::{Labels, WORKER_LABEL, check_name};
+use crate::task::{WORKER_LABEL, check_name};
 use crate::worker::{Config, Limits, Worker};
 
-const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 const WORKER_ADDRESS: &str = "127.0.0.1:50052";
 /// How many bytes of an attempt's output a worker prints. The master stores the rest.
 const PRINT_LIMIT: usize = 8 << 10;
@@ -234,7 +233,9 @@ fn notifier(
     Ok(match (&settings.webhook, &settings.webhook_key, &settings.notify_command) {
         (None, None, None) => None,
         (Some(url), key, None) => Some(Notifier::webhook(url, key.as_deref())?),
-        (None, None, Some(line)) => Some(Notifier::command(line.clone(), inherited(environment))),
+        (None, None, Some(line)) => {
+            Some(Notifier::command(line.clone(), shim::inherited(environment)))
+        }
         (None, Some(_), _) => bail!("TASKS_WEBHOOK_KEY has no effect without TASKS_WEBHOOK"),
         (Some(_), _, Some(_)) => {
             bail!("set either TASKS_WEBHOOK or TASKS_NOTIFY_COMMAND, but not both")
@@ -304,26 +305,9 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     chassis.serve_view_beside(&name, services, view, work).await
 }
 
-/// The variables that every command gets.
-fn inherited(environment: &Environment) -> Labels {
-    let inherited = shim::INHERITED.iter().filter_map(|wanted| {
-        // Windows has `Path`.
-        let (_, value) = environment.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
-        Some(((*wanted).to_owned(), value.to_owned()))
-    });
-    let mut environment: Labels = inherited.collect();
-    // Nobody logs in to a container, but scripts written for cron expect these variables.
-    if let Some(user) = platform::own_user_name() {
-        environment.entry("LOGNAME".into()).or_insert_with(|| user.clone());
-        environment.entry("USER".into()).or_insert(user);
-    }
-    environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
-    environment
-}
-
 fn limits(settings: &WorkerSettings, chassis: &Chassis) -> anyhow::Result<Limits> {
     let own = &chassis.environment;
-    let mut environment = inherited(own);
+    let mut environment = shim::inherited(own);
     for name in &settings.variables {
         let value = own
             .get(name)

@@ -26,6 +26,7 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use chassis::{Environment, platform};
 use serde::{Deserialize, Serialize};
 
 #[cfg(unix)]
@@ -41,6 +42,7 @@ const TERMINAL_ARGUMENT: &str = "terminal-shim";
 /// How often the deadlines of a running command are checked. The clock may jump forwards while the
 /// machine sleeps, so one long sleep is not enough.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 /// The maximum size of a chunk of output in bytes, which is the capacity of a pipe.
 pub const PIPE_BYTES: usize = 64 << 10;
 
@@ -172,6 +174,23 @@ impl Launch {
         let code = if error.kind() == ErrorKind::NotFound { 127 } else { 126 };
         CommandExit { code, stopped, failure: Some(failure), killed: 0 }
     }
+}
+
+/// The variables that every command gets from this environment.
+pub fn inherited(environment: &Environment) -> BTreeMap<String, String> {
+    let inherited = INHERITED.iter().filter_map(|wanted| {
+        // Windows has `Path`.
+        let (_, value) = environment.iter().find(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
+        Some(((*wanted).to_owned(), value.to_owned()))
+    });
+    let mut environment: BTreeMap<_, _> = inherited.collect();
+    // Nobody logs in to a container, but scripts written for cron expect these variables.
+    if let Some(user) = platform::own_user_name() {
+        environment.entry("LOGNAME".into()).or_insert_with(|| user.clone());
+        environment.entry("USER".into()).or_insert(user);
+    }
+    environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
+    environment
 }
 
 /// Runs this process as a shim if it was started as one, and returns its exit code. Returns `None`
