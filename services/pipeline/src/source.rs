@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use chassis::clock::timeout;
 use chassis::telemetry::{RequestRate, Requests, Span, split_context};
 use chassis::{Chassis, Flow, NetworkFaults, log_limited};
@@ -154,5 +154,8 @@ pub(crate) async fn read_number(
     ensure!(text.len() <= limit, "the response has more than {limit} digits");
     let text = String::from_utf8_lossy(&text);
     let text = text.trim();
+    if let Some(reason) = text.strip_prefix("error: ") {
+        bail!("{:.160}", reason.escape_debug().to_string());
+    }
     text.parse().map_err(|_| anyhow!("the response is not a number: {:.160}", format!("{text:?}")))
 }

@@ -136,6 +136,9 @@ async fn connect(session: &Session, addresses: &[String]) -> Result<Client, Fail
         Err(_) => format!("the ZeroMQ handshake with {} timed out", addresses.join(", ")),
     };
     record_failed_connect(&addresses[0], started, reason.clone());
+    if reason.contains("ENSEMBLE_OTHER_USERS") {
+        return Err(Failure::new(reason));
+    }
     let remedy = "use the broker's service port (5559) or client_inputs (5555)";
     Err(Failure::new(reason).remedy(remedy).unreachable())
 }

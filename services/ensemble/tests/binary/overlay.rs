@@ -95,7 +95,9 @@ fn invalid_requests_name_the_remedy() {
         sandbox.fail_with(arguments, 1, expected);
     }
     fs::write(sandbox.path().join("big"), vec![b'x'; (8 << 20) + 1]).expect("written");
-    sandbox.fail_with(&["overlay", "forward", "--file", "big"], 1, "larger than 8 MiB");
+    for file in ["big", "/dev/zero"] {
+        sandbox.fail_with(&["overlay", "forward", "--file", file], 1, "the limit of 8 MiB");
+    }
 }
 
 #[test]

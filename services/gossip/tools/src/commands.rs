@@ -198,7 +198,9 @@ async fn members(client: &Client, session: &Session) -> Result<(), Failure> {
 
 /// Reads a value from standard input.
 async fn read_value(session: &Session) -> Result<String, Failure> {
-    let bytes = session.read::<false>(&File::from(OsString::from("-"))).await?;
+    let bytes = session
+        .read::<false>(&File::from(OsString::from("-")), gossip_protocol::TEXT_LIMIT)
+        .await?;
     String::from_utf8(bytes)
         .map_err(|_| Failure::new("the value is not valid UTF-8").remedy("only text can be stored"))
 }

@@ -26,6 +26,9 @@ use crate::watch::{parse, view};
 /// The exit code that shells use for a program that cannot be started.
 const NOT_STARTED: u8 = 127;
 
+/// The highest limit that a command may set for a file argument, in bytes.
+pub const FILE_LIMIT: usize = 64 << 20;
+
 /// A process of a system.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Node {
@@ -87,6 +90,11 @@ pub trait Frontend: Send + Sync + 'static {
         None
     }
 
+    /// Whether only the bytes of a process's output are used, so that it needs no text or JSON.
+    fn prints_bytes(&self) -> bool {
+        false
+    }
+
     /// Whether more commands follow that use the same clients.
     fn is_shell(&self) -> bool {
         false
@@ -133,7 +141,8 @@ pub trait Frontend: Send + Sync + 'static {
         None
     }
 
-    /// The content of a file that the user named. May block.
+    /// The content of a file that the user named, which may be cut off beyond [`FILE_LIMIT`] bytes.
+    /// May block.
     fn read(&self, name: &OsStr) -> io::Result<Vec<u8>>;
 
     /// Whether the command runs on the user's machine, so that it may use any path.
@@ -227,7 +236,8 @@ impl Session {
 
     /// Sends the output of a process.
     pub async fn write(&self, bytes: Vec<u8>, stream: OutputStream) {
-        let text = decode(&mut self.tails.lock().expect("not poisoned")[stream as usize], &bytes);
+        let shown = if self.frontend.prints_bytes() { &[][..] } else { &bytes };
+        let text = decode(&mut self.tails.lock().expect("not poisoned")[stream as usize], shown);
         let name = if stream == OutputStream::Stderr { "error" } else { "output" };
         let json = serde_json::value::to_raw_value(&json!({ name: text }));
         let json = json.expect("texts serialize to JSON");
@@ -449,14 +459,27 @@ impl Session {
         self.frontend.is_local().then_some(path).ok_or_else(failure)
     }
 
-    /// The content of a file argument.
-    pub async fn read<const S: bool>(&self, file: &File<S>) -> Result<Vec<u8>, Failure> {
+    /// The content of a file argument, which may have `limit` bytes.
+    pub async fn read<const S: bool>(
+        &self,
+        file: &File<S>,
+        limit: usize,
+    ) -> Result<Vec<u8>, Failure> {
         let frontend = self.frontend.clone();
         let name = file.0.clone();
         let label = name.display().to_string();
         // On a blocking thread, so that Ctrl-C still works.
         let read = tokio::task::spawn_blocking(move || frontend.read(&name)).await?;
-        read.map_err(|error| Failure::new(format!("{label}: {error}")))
+        let content = read.map_err(|error| Failure::new(format!("{label}: {error}")))?;
+        let limit = limit.min(FILE_LIMIT);
+        if limit < content.len() {
+            let kib = limit as f64 / 1024.0;
+            let size =
+                if kib < 1024.0 { format!("{kib} KiB") } else { format!("{} MiB", kib / 1024.0) };
+            let name = if label == "-" { "the input" } else { &label };
+            return Err(Failure::new(format!("{name} is larger than the limit of {size}")));
+        }
+        Ok(content)
     }
 
     /// The next part of what the user types. Empty at the end. Part of the input is lost if the

@@ -178,7 +178,9 @@ async fn tls_config(
     registry: Option<&Client>,
 ) -> Result<Arc<tls::ClientConfig>, Failure> {
     let config = match (trust, session.connector().tls(), registry) {
-        (Some(file), ..) => tls::trusting(&session.read(&file).await?).context("--trust")?,
+        (Some(file), ..) => {
+            tls::trusting(&session.read(&file, command::FILE_LIMIT).await?).context("--trust")?
+        }
         (None, Some(tls), _) => tls.client(),
         // The source has signed its own certificate, which the registry knows.
         (None, None, Some(registry)) => {

@@ -17,13 +17,8 @@ pub(crate) fn connect(
     Client::new(connector, masters, deadline, token.as_deref())
 }
 
-/// Returns a connector that is safe for the API token, and that token.
+/// Returns the connector and the API token.
 pub(crate) fn credentials(frontend: &dyn Frontend) -> anyhow::Result<(Connector, Option<String>)> {
     let token = TokenSource::from_settings(|name| frontend.setting(name)).read()?;
-    let mut connector = frontend.connector().clone();
-    // While a master is down, another user could take its port and read the token.
-    if frontend.has_own_processes() {
-        connector = connector.to_own_user();
-    }
-    Ok((connector, token))
+    Ok((frontend.connector().clone(), token))
 }

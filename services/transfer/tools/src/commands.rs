@@ -187,7 +187,14 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
         let sent = name.clone();
         let work = move |on_progress: OnProgress<'_>| {
             if is_stdin {
-                client.put_stream(std::io::stdin(), &sent, on_progress)
+                let mut input = std::io::stdin().lock();
+                // A pipe doesn't tell us whether its writer has failed, but this is the usual sign.
+                anyhow::ensure!(
+                    !std::io::BufRead::fill_buf(&mut input)?.is_empty(),
+                    "standard input is empty, so {sent} was left as it is; check the command that \
+                     writes to the pipe"
+                );
+                client.put_stream(input, &sent, on_progress)
             } else {
                 client.put_path(&path, &sent, resume, on_progress)
             }
@@ -304,7 +311,7 @@ impl Options {
         };
         let server = tokio::task::spawn_blocking(move || Addresses::resolve(&server));
         let key = match &self.key {
-            Some(file) => Some(String::from_utf8(session.read(file).await?)?),
+            Some(file) => Some(String::from_utf8(session.read(file, command::FILE_LIMIT).await?)?),
             None => session.setting("TRANSFER_KEY").filter(|key| !key.is_empty()),
         };
         let key = key.map(|key| key.trim().to_owned());

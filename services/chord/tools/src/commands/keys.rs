@@ -132,9 +132,12 @@ impl Put {
     ) -> Result<(), Failure> {
         let key = context.session.bytes(&self.key)?;
         let value = match &self.file {
-            Some(file) => context.session.read(file).await?,
+            Some(file) => context.session.read(file, VALUE_LIMIT).await?,
             None if self.text == ["-"] => {
-                context.session.read(&File::<false>::from(std::ffi::OsString::from("-"))).await?
+                context
+                    .session
+                    .read(&File::<false>::from(std::ffi::OsString::from("-")), VALUE_LIMIT)
+                    .await?
             }
             None => context.session.bytes(&self.text.join(" "))?,
         };

@@ -15,8 +15,8 @@ use chassis::client::channel::{Connector, is_address};
 use chassis::platform::{StopSignals, ctrl_c};
 use clap::{ArgMatches, Args};
 use command::{
-    Cache, Certs, Commands, Frontend, INTERRUPTED, Node, Output, OutputStream, Program, Response,
-    Usage, has_role,
+    Cache, Certs, Commands, FILE_LIMIT, Frontend, INTERRUPTED, Node, Output, OutputStream, Program,
+    Response, Usage, has_role,
 };
 use tokio_stream::StreamExt as _;
 
@@ -29,8 +29,6 @@ use crate::terminal::palette::Palette;
 
 /// The deadline of a request, unless the user sets another.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The maximum size of a file argument in bytes. Exceeds every system's own limit.
-const FILE_LIMIT: u64 = 64 << 20;
 const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
 
 // Not a doc comment, which clap would show as the help of each system.
@@ -41,7 +39,7 @@ pub(super) struct Options {
     /// The nodes to connect to, as HOST:PORT,… [default: the nodes in your cluster]
     #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// The request timeout in seconds, including retries [default: 5; none for a lock]
+    /// The request timeout in seconds, including retries [default: 5; none for a lock or a query]
     #[arg(long, global = true, value_name = "SECONDS")]
     timeout: Option<f64>,
     /// The directory containing tls.crt, tls.key and ca.crt [default: the running cluster's]
@@ -103,6 +101,7 @@ pub(crate) struct Terminal {
     /// The deadline of a request that the user has set.
     timeout: Option<Duration>,
     escaped: bool,
+    prints_bytes: bool,
     cache: Cache,
     /// Commands in the shell cannot read standard input.
     is_shell: bool,
@@ -124,12 +123,17 @@ impl Terminal {
         let tls = options.certs.as_deref().or(running).map(Tls::read).transpose()?;
         let is_found =
             has_endpoints || state.as_ref().is_some_and(|state| state.systems().contains(system));
-        let connector = Connector::new(tls);
+        let mut connector = Connector::new(tls);
         let units = containers::units(context, |name| name == system && !is_found).await;
         let mut unsupervised: Vec<_> =
             units.iter().map(|(_, unit)| (unit.node(), unit.role.name.to_owned())).collect();
         if !is_found && units.is_empty() {
             unsupervised = by_hand::nodes(context, system, &connector).await;
+        }
+        // While one of the user's nodes is down, another user could take its port.
+        let trusts_others = context.environment.get("ENSEMBLE_OTHER_USERS") == Some("on");
+        if !has_endpoints && units.is_empty() && !trusts_others {
+            connector = connector.to_own_user();
         }
         unsupervised.sort();
         advice::init(match (units.first(), &directory) {
@@ -150,6 +154,7 @@ impl Terminal {
             connector,
             timeout: options.timeout.map(Duration::from_secs_f64),
             escaped: options.escaped,
+            prints_bytes: !options.json,
             cache: Cache::default(),
             is_shell: false,
         })
@@ -161,11 +166,12 @@ impl Terminal {
         system: &str,
         context: &Context,
     ) -> Result<Self> {
-        Self::new(&Options { timeout: Some(timeout), ..Options::default() }, system, context).await
+        let options = Options { timeout: Some(timeout), ..Options::default() };
+        Ok(Self { prints_bytes: false, ..Self::new(&options, system, context).await? })
     }
 
     pub(super) fn in_shell(self) -> Self {
-        Self { is_shell: true, ..self }
+        Self { is_shell: true, prints_bytes: false, ..self }
     }
 
     pub(super) fn connect(&mut self, address: &str) -> Result<()> {
@@ -211,13 +217,10 @@ fn check_address(address: &str) -> Result<()> {
     Ok(())
 }
 
-/// Reads a file or a pipe to its end.
+/// Reads a file or a pipe to its end, or until it is too large for any command.
 fn read_all(source: impl io::Read) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
-    if source.take(FILE_LIMIT + 1).read_to_end(&mut content)? as u64 > FILE_LIMIT {
-        let reason = format!("the input exceeds the limit of {} MiB", FILE_LIMIT >> 20);
-        return Err(io::Error::other(reason));
-    }
+    source.take(FILE_LIMIT as u64 + 1).read_to_end(&mut content)?;
     Ok(content)
 }
 
@@ -257,6 +260,10 @@ impl Frontend for Terminal {
 
     fn timeout(&self) -> Option<Duration> {
         self.timeout
+    }
+
+    fn prints_bytes(&self) -> bool {
+        self.prints_bytes
     }
 
     fn is_shell(&self) -> bool {

@@ -40,6 +40,7 @@ pub use self::progress::Progress;
 use crate::base::platform::{CAN_REUSE_ADDRESS, PeerUser, lists_connections};
 use crate::base::span::{Span, inject_context};
 use crate::base::tls::Tls;
+use crate::client::backoff::Backoff;
 use crate::client::sent_request::SentRequest;
 
 /// HTTP/2 flow control window of a stream, in bytes.
@@ -283,20 +284,19 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Fails unless the server belongs to this user or to root.
 async fn check_user(stream: &TcpStream) -> io::Result<()> {
-    let mut delay = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), ACCEPT_POLL_INTERVAL);
     loop {
         match PeerUser::of(stream) {
             Some(PeerUser::Own) => return Ok(()),
-            Some(PeerUser::Pending) => tokio::time::sleep(delay).await,
+            Some(PeerUser::Pending) => backoff.wait().await,
             Some(PeerUser::Other) => {
                 return Err(io::Error::other(
-                    "another user is listening on this port, which a role accepts only with TLS \
-                     or ENSEMBLE_OTHER_USERS=on",
+                    "another user is listening on this port, which is safe only with TLS; to \
+                     connect anyway, set ENSEMBLE_OTHER_USERS=on",
                 ));
             }
             None => return Err(ErrorKind::ConnectionReset.into()),
         }
-        delay = ACCEPT_POLL_INTERVAL.min(2 * delay);
     }
 }
 

@@ -230,7 +230,7 @@ async fn put(
     flags: ConditionFlags,
 ) -> Result<(), Failure> {
     let value = match new {
-        "-" => session.read::<false>(&File::from(OsString::from("-"))).await?,
+        "-" => session.read::<false>(&File::from(OsString::from("-")), REQUEST_LIMIT).await?,
         _ => session.bytes(new)?,
     };
     if key.len() + value.len() > REQUEST_LIMIT {

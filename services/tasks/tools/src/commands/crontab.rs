@@ -65,7 +65,7 @@ impl Import {
             users: chassis::platform::user_names(),
             ..Crontab::default()
         };
-        crontab.read(&session.read(&self.file).await?);
+        crontab.read(&session.read(&self.file, command::FILE_LIMIT).await?);
         let Crontab { name, schedules, warnings, errors, .. } = crontab;
         let mut current = client.schedules().await?;
         current.retain(|old| {

@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use command::{Failure, File, Session};
 use jiff::{SignedDuration, Timestamp};
-use tasks::task::{Filter, Labels, Spec, Target};
+use tasks::task::{Filter, Labels, SPEC_LIMIT, Spec, Target};
 
 use super::State;
 
@@ -111,7 +111,7 @@ impl SpecOptions {
         };
         let input = match &self.input {
             None => String::new(),
-            Some(file) => String::from_utf8(session.read(file).await?)
+            Some(file) => String::from_utf8(session.read(file, SPEC_LIMIT).await?)
                 .map_err(|_| Failure::new("the --input file must be UTF-8 text"))?,
         };
         let target = match (self.all, self.on.is_empty()) {
