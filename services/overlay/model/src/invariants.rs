@@ -131,7 +131,10 @@ impl Checker {
                 Notification::Completed(id, _) => (id, "incomplete"),
                 Notification::Rejected(id, _) => (id, "rejected"),
                 Notification::Expired(id) => (id, "expired"),
-                Notification::Work(..) | Notification::Event(_) => continue,
+                Notification::Work(..)
+                | Notification::Routed(..)
+                | Notification::Listed(..)
+                | Notification::Event(_) => continue,
             };
             self.counts.count(outcome);
             let Some((_, job)) = self.jobs.remove(id) else {

@@ -74,6 +74,7 @@ impl Model for OverlayModel {
         Parameter::addition("cancellation", "Cancellation"),
         Parameter::addition("round_trip", "Deduct the round trip"),
         Parameter::addition("pieces", "Send large payloads in pieces"),
+        Parameter::addition("fairness", "Apply the limits to each team"),
         Parameter::advanced("random_work", "Work takes a random time, 0 or 1", [0, 0, 1]),
     ];
     const LATENCY_MS: u64 = 10;
@@ -121,6 +122,7 @@ impl Model for OverlayModel {
                 cancellation: setup.is_on("cancellation"),
                 round_trip: setup.is_on("round_trip"),
                 pieces: setup.is_on("pieces"),
+                fairness: setup.is_on("fairness"),
             },
         };
         let work_time = if setup.is_on("random_work") {

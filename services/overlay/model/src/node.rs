@@ -177,7 +177,9 @@ impl Node {
                     Notification::Rejected(id, _) | Notification::Expired(id) => {
                         self.jobs.remove(id);
                     }
-                    Notification::Event(_) => (),
+                    Notification::Routed(..)
+                    | Notification::Listed(..)
+                    | Notification::Event(_) => (),
                 }
                 out.notify(notification);
             }

@@ -318,6 +318,6 @@ fn describe_outcome(notification: &Notification, is_new: bool) -> Option<String>
             let verb = if *operation == Operation::Digest { "hashing" } else { "counting" };
             Some(format!("starts {verb} {}", labels::part(part)))
         }
-        Notification::Event(_) => None,
+        Notification::Routed(..) | Notification::Listed(..) | Notification::Event(_) => None,
     }
 }

@@ -11,6 +11,7 @@
 //! | `cancellation.rs` | requests that nobody is waiting for keep their slots |
 //! | `round_trip.rs` | on a long link, a stalled worker costs its whole team |
 //! | `pieces.rs`, `window.rs` | on a slow link, a large request holds up all others |
+//! | `fairness.rs` | requests for a slow team keep out those for an idle one |
 //!
 //! The others leave the spec's result unchanged, so they are always on:
 //!
@@ -19,14 +20,17 @@
 //! | `splitting.rs` | the workers have no work to share |
 //! | `reports.rs` | a client cannot tell a partial result from a complete one |
 //! | `overload.rs` | a burst exhausts the leader's memory, or gets partial results |
+//! | `queries.rs` | the workers' own files are out of reach |
 
 mod cancellation;
 mod deadlines;
 mod detours;
+mod fairness;
 pub(crate) mod heartbeats;
 mod hooks;
 pub(crate) mod overload;
 pub(crate) mod pieces;
+pub(crate) mod queries;
 mod reports;
 mod round_trip;
 mod splitting;
@@ -47,6 +51,8 @@ pub struct Additions {
     pub round_trip: bool,
     /// A large payload travels in pieces.
     pub pieces: bool,
+    /// The limits on requests apply to each team.
+    pub fairness: bool,
 }
 
 impl Additions {
@@ -59,6 +65,7 @@ impl Additions {
             cancellation: on,
             round_trip: on,
             pieces: on,
+            fairness: on,
         }
     }
 }

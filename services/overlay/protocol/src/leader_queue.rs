@@ -15,7 +15,7 @@ use std::time::Duration;
 use protocol::{NodeId, Outbox, RequestId};
 
 use crate::additions::overload::Competition;
-use crate::{Caller, Forwarded, Operation, Overlay, Range, Reason, Report, Role, Task};
+use crate::{Caller, Forwarded, Operation, Overlay, Range, Reason, Report, Role, Task, Teams};
 
 /// A request that has not started yet.
 #[derive(Debug)]
@@ -33,6 +33,7 @@ pub(crate) struct NewRequest {
 pub(crate) struct ActiveRequest {
     pub(crate) caller: Caller,
     pub(crate) operation: Operation,
+    pub(crate) teams: Teams,
     pub(crate) arrived: Duration,
     pub(crate) started: Duration,
     /// The size of its payload, unless that is small.
@@ -62,6 +63,7 @@ pub(crate) struct Target {
 pub(crate) struct Subrequest {
     pub(crate) peer: NodeId,
     pub(crate) id: RequestId,
+    pub(crate) teams: Teams,
     pub(crate) range: Range,
     pub(crate) answer: Option<Report>,
 }
@@ -73,7 +75,7 @@ impl Overlay {
             // The request has gone around a loop. Serving it would send it around again.
             let report = self.report_loop(&request.task);
             self.respond(request.caller, Ok(report), out);
-        } else if self.has_free_slot() && self.has_memory_for(&request, &self.queue) {
+        } else if self.has_free_slot(&request) && self.has_memory_for(&request, &self.queue) {
             self.after_admission(&request, out);
             self.start(request, out);
         } else if self.queue_has_room(&request) {
@@ -89,7 +91,7 @@ impl Overlay {
 
     /// Starts queued requests, oldest first, while there are free slots.
     pub(crate) fn start_queued(&mut self, out: &mut Outbox<Self>) {
-        while self.has_free_slot() {
+        loop {
             self.before_dequeuing(out);
             let Some(next) = self.next_in_queue() else { break };
             let request = self.queue.remove(next).expect("the request is in the queue");
@@ -97,15 +99,12 @@ impl Overlay {
         }
     }
 
-    pub(crate) fn has_free_slot(&self) -> bool {
-        self.active.len() < self.config.active_limit
-    }
-
     /// A worker has nobody to wait for. Any other process forwards the request.
     fn start(&mut self, request: NewRequest, out: &mut Outbox<Self>) {
         let mut active = ActiveRequest {
             caller: request.caller,
             operation: request.task.operation,
+            teams: request.task.teams,
             arrived: request.arrived,
             started: self.now,
             large_bytes: 0,
@@ -122,13 +121,8 @@ impl Overlay {
         self.respond_if_complete(request.id, out);
     }
 
-    /// Sends a request to all children at once, so that it takes only as long as the slowest one.
-    fn forward(
-        &mut self,
-        request: &NewRequest,
-        active: &mut ActiveRequest,
-        out: &mut Outbox<Self>,
-    ) {
+    /// The children that a request hasn't visited yet.
+    pub(crate) fn targets(&self, request: &NewRequest) -> Vec<Target> {
         let mut targets = Vec::new();
         for peer in self.topology.children(self.config.me, request.task.teams) {
             if !request.hops.contains(&peer) {
@@ -137,12 +131,29 @@ impl Overlay {
                 targets.push(Target { peer, task: Task { teams, ..request.task.clone() } });
             }
         }
+        targets
+    }
+
+    /// Sends a request to all children at once, so that it takes only as long as the slowest one.
+    fn forward(
+        &mut self,
+        request: &NewRequest,
+        active: &mut ActiveRequest,
+        out: &mut Outbox<Self>,
+    ) {
+        let mut targets = self.targets(request);
         self.before_forwarding(request, &mut targets, &mut active.report);
         for Target { peer, task } in targets {
             let id = self.next_request_id();
             self.subrequest_owners.insert(id, request.id);
             let range = task.part.range();
-            active.subrequests.push(Subrequest { peer, id, range, answer: None });
+            active.subrequests.push(Subrequest {
+                peer,
+                id,
+                teams: task.teams,
+                range,
+                answer: None,
+            });
             let hops = [&request.hops[..], &[self.config.me]].concat();
             self.send_request(peer, Forwarded::new(id, task, hops), out);
         }

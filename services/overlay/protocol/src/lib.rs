@@ -7,9 +7,10 @@
 //! With all [`Additions`]:
 //!
 //! - A request ends exactly once, within its timeout: it completes, is rejected or expires.
-//! - A process has at most `active_limit` active requests, with at most 32 MiB of large payloads. A
-//!   leader queues up to `queue_limit` more, with at most 128 MiB. Further requests are rejected
-//!   immediately, and so is a request that fails later for lack of capacity.
+//! - A process has at most `active_limit` active requests for each team, with at most 32 MiB of
+//!   large payloads in all. A leader queues up to `queue_limit` more for each team, with at most
+//!   128 MiB in all. Further requests are rejected immediately, and so is a request that fails
+//!   later for lack of capacity.
 //! - A request never visits a process twice.
 //! - A failed or slow neighbor affects only its own contribution, and is named as missing.
 //!   That neighbor receives requests again as soon as heartbeats work in both directions.
@@ -52,10 +53,12 @@ use rand::rngs::StdRng;
 pub use self::additions::Additions;
 use self::additions::heartbeats::Liveness;
 use self::additions::pieces::Transfers;
+use self::additions::queries::OpenQuery;
+pub use self::additions::queries::{QUERY_LIMIT, Query, Route};
 use self::leader_queue::{ActiveRequest, NewRequest, Subrequest};
 pub use self::message::{Forwarded, Message};
 pub use self::topology::{ProcessInfo, Role, Topology};
-pub use self::view::{Totals, View};
+pub use self::view::{OpenRequest, Totals, View};
 pub use self::work::{
     Detour, MAX_TIMEOUT, Missing, Operation, PAYLOAD_LIMIT, Part, Range, Reason, Report,
     SubtreeHash, Task, Team, Teams, Visit, WordCount, WorkResult,
@@ -66,9 +69,9 @@ pub use self::work::{
 pub struct Config {
     /// This process in the topology.
     pub me: NodeId,
-    /// The maximum number of active requests.
+    /// The maximum number of active requests for each team.
     pub active_limit: usize,
-    /// The maximum number of requests that a leader queues.
+    /// The maximum number of requests that a leader queues for each team.
     pub queue_limit: usize,
     /// Interval between two heartbeats to each neighbor.
     pub heartbeat: Duration,
@@ -98,6 +101,14 @@ pub enum Request {
     Leave,
     /// The result of the work in [`Notification::Work`].
     WorkDone(RequestId, WorkResult),
+    /// Asks for a slot and a route for a query. The answer is [`Notification::Routed`].
+    Query(RequestId, Query),
+    /// How many lines of a query have passed, and which teams it is still waiting for.
+    QueryProgress(RequestId, (u64, Teams)),
+    /// Frees a query's slot, or its place in the queue.
+    EndQuery(RequestId),
+    /// Asks for [`Notification::Listed`].
+    List(RequestId),
 }
 
 /// A notification for a local caller.
@@ -111,6 +122,10 @@ pub enum Notification {
     Expired(RequestId),
     /// Process this part, and return the result with [`Request::WorkDone`].
     Work(RequestId, Operation, Part),
+    /// A query may start. Without a route, it was rejected because the queue is full.
+    Routed(RequestId, Option<Route>),
+    /// The open requests, which are too many for the view.
+    Listed(RequestId, Vec<OpenRequest>),
     /// An event for observers.
     Event(Event),
 }
@@ -151,6 +166,8 @@ pub struct Overlay {
     neighbors: BTreeMap<NodeId, Neighbor>,
     queue: VecDeque<NewRequest>,
     active: BTreeMap<RequestId, ActiveRequest>,
+    /// The running and queued queries, in the order of their arrival.
+    queries: Vec<OpenQuery>,
     /// The size of the active requests' large payloads.
     active_bytes: usize,
     /// The request of each caller, to detect duplicates and to find cancelled requests.
@@ -201,6 +218,14 @@ impl Protocol for Overlay {
             Input::Request(Request::Cancel(id)) => self.cancel(Caller::Local(id), out),
             Input::Request(Request::Leave) => self.leave(out),
             Input::Request(Request::WorkDone(id, result)) => self.on_work_done(id, result, out),
+            Input::Request(Request::Query(id, query)) => self.admit_query(id, query, out),
+            Input::Request(Request::QueryProgress(id, progress)) => {
+                self.on_query_progress(id, progress, out);
+            }
+            Input::Request(Request::EndQuery(id)) => self.end_query(id, out),
+            Input::Request(Request::List(id)) => {
+                out.notify(Notification::Listed(id, self.open_requests()));
+            }
         }
         self.start_queued(out);
         self.report_full_queue(out);
@@ -226,9 +251,9 @@ impl Protocol for Overlay {
             role: info.role,
             team: info.team.name().into(),
             host: info.host,
-            active: self.active.len(),
+            active: self.active_load().highest(),
             active_limit: self.config.active_limit,
-            queued: self.queue.len(),
+            queued: self.queued_load().highest(),
             queue_limit: self.queue_limit(),
             oldest_wait: self
                 .queue
@@ -238,6 +263,7 @@ impl Protocol for Overlay {
             neighbors: (info.neighbors.iter())
                 .map(|id| (self.topology.process(*id).name.clone(), self.is_alive(*id)))
                 .collect(),
+            queries: self.open_queries().filter(|query| !query.is_queued).collect(),
         }
     }
 }
@@ -262,6 +288,7 @@ impl Overlay {
             neighbors,
             queue: VecDeque::new(),
             active: BTreeMap::new(),
+            queries: Vec::new(),
             active_bytes: 0,
             callers: BTreeMap::new(),
             subrequest_owners: BTreeMap::new(),
@@ -396,12 +423,16 @@ impl Overlay {
     fn assert_invariants(&self) {
         let active = self.active.len();
         let queued = self.queue.len();
-        assert!(active <= self.config.active_limit, "active requests exceed the limit");
-        assert!(queued <= self.queue_limit(), "queued requests exceed the limit");
+        let limit = self.config.active_limit;
         assert!(
-            !self.has_free_slot() || self.next_in_queue().is_none(),
-            "requests are queued only at a limit"
+            active <= limit || self.active_load().highest() <= limit,
+            "active requests exceed the limit"
         );
+        assert!(
+            queued <= self.queue_limit() || self.queued_load().highest() <= self.queue_limit(),
+            "queued requests exceed the limit"
+        );
+        assert!(self.next_in_queue().is_none(), "requests are queued only at a limit");
         assert_eq!(self.callers.len(), active + queued, "each request has a caller");
         assert!(active > 0 || self.active_bytes == 0, "a request that ends frees its memory");
         assert!(

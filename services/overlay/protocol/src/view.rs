@@ -1,11 +1,12 @@
 //! A process's state and statistics, as observers see them.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Reason, Report, Role};
+use crate::{Overlay, Reason, Report, Role, Teams};
 
 /// The state that observers see.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -18,11 +19,11 @@ pub struct View {
     pub team: Cow<'static, str>,
     /// The number of its host, from 1.
     pub host: u32,
-    /// Active requests.
+    /// The active requests of the busiest team, not counting queries.
     pub active: usize,
     /// The maximum number of active requests.
     pub active_limit: usize,
-    /// Queued requests.
+    /// The queued requests of the team that has the most.
     pub queued: usize,
     /// The maximum number of queued requests.
     pub queue_limit: usize,
@@ -32,6 +33,41 @@ pub struct View {
     pub totals: Totals,
     /// The neighbors by name, and whether each is considered alive; without heartbeats, all are.
     pub neighbors: Vec<(String, bool)>,
+    /// The running queries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queries: Vec<OpenRequest>,
+}
+
+/// A request or a query that is running or queued.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenRequest {
+    /// The name of its operation.
+    pub operation: String,
+    /// The teams that it is waiting for.
+    pub teams: Teams,
+    /// Whether it has yet to start.
+    pub is_queued: bool,
+    /// The time since it arrived.
+    pub age: Duration,
+    /// How many lines of a running query have passed through this process.
+    pub lines: Option<u64>,
+}
+
+impl Overlay {
+    /// All open requests and queries, from the oldest to the newest.
+    pub(crate) fn open_requests(&self) -> Vec<OpenRequest> {
+        let active =
+            self.active.values().map(|it| (it.operation, it.awaited_teams(), false, it.arrived));
+        let queued =
+            self.queue.iter().map(|it| (it.task.operation, it.task.teams, true, it.arrived));
+        let requests = active.chain(queued).map(|(operation, teams, is_queued, arrived)| {
+            let operation = operation.name().to_owned();
+            OpenRequest { operation, teams, is_queued, age: self.now - arrived, lines: None }
+        });
+        let mut all: Vec<_> = requests.chain(self.open_queries()).collect();
+        all.sort_by_key(|request| Reverse(request.age));
+        all
+    }
 }
 
 /// Statistics since the start.

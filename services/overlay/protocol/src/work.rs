@@ -26,6 +26,17 @@ pub enum Operation {
     Digest,
 }
 
+impl Operation {
+    /// Returns the name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Process => "process",
+            Self::WordCount => "word-count",
+            Self::Digest => "digest",
+        }
+    }
+}
+
 /// A team of processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Team {
@@ -56,6 +67,15 @@ impl Teams {
     /// Both teams.
     pub const BOTH: Self = Self(0b11);
 
+    /// No team.
+    pub const NONE: Self = Self(0);
+
+    /// Returns the teams that are in either set.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
     /// Adds a team.
     pub fn insert(&mut self, team: Team) {
         self.0 |= 1 << team as u8;
@@ -75,6 +95,12 @@ impl Teams {
 impl From<Team> for Teams {
     fn from(team: Team) -> Self {
         Self(1 << team as u8)
+    }
+}
+
+impl FromIterator<Self> for Teams {
+    fn from_iter<I: IntoIterator<Item = Self>>(sets: I) -> Self {
+        sets.into_iter().fold(Self::NONE, Self::union)
     }
 }
 

@@ -75,12 +75,6 @@ impl Overlay {
                 && self.active_bytes + request.large_bytes() <= ACTIVE_BYTES_LIMIT
     }
 
-    /// The position of the oldest queued request that there is memory for.
-    pub(crate) fn next_in_queue(&self) -> Option<usize> {
-        (0..self.queue.len())
-            .find(|&index| self.has_memory_for(&self.queue[index], self.queue.range(..index)))
-    }
-
     pub(super) fn reserve_memory(&mut self, request: &NewRequest, active: &mut ActiveRequest) {
         active.large_bytes = request.large_bytes();
         self.active_bytes += active.large_bytes;
@@ -121,15 +115,16 @@ impl Overlay {
 
     pub(crate) fn queue_has_room(&self, request: &NewRequest) -> bool {
         let bytes = |request: &NewRequest| request.task.part.bytes.len();
-        self.queue.len() < self.queue_limit()
+        self.has_place_in_queue(request)
             && self.queue.iter().chain([request]).map(bytes).sum::<usize>() <= QUEUE_BYTES_LIMIT
     }
 
     /// Tells observers that the queue is full, but only once until it has drained to half.
     pub(crate) fn report_full_queue(&mut self, out: &mut Outbox<Self>) {
-        if self.queue.len() <= self.queue_limit() / 2 {
+        let queued = self.queued_load().highest();
+        if queued <= self.queue_limit() / 2 {
             self.was_full = false;
-        } else if self.queue.len() == self.queue_limit() && !self.was_full {
+        } else if queued == self.queue_limit() && !self.was_full {
             self.was_full = true;
             out.notify(Notification::Event(Event::Full));
         }
