@@ -2,12 +2,13 @@
 
 import contextlib
 import dataclasses
+import json
 import pathlib
 
 import pytest
 
 from support import cli, console, manifests
-from support.kubernetes import OWN_PODS, Namespace
+from support.kubernetes import OWN_PODS, Namespace, client_image
 from support.load import Background
 from support.wait import wait_until
 
@@ -187,6 +188,21 @@ def turn_on_tls(client: Client) -> None:
             Client(namespace, client.name).run(client.system.request)
 
 
+def query_a_volume(client: Client) -> None:
+    """Gives the overlay's workers a volume with a file each, and searches it."""
+    namespace = client.namespace
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": spec}
+    claim["metadata"] = {"name": "overlay-data"}
+    namespace.kubectl("create", "--filename=-", stdin=json.dumps(claim))
+    fill = "for it in C D F; do mkdir -p data/$it operations; echo PM2.5 >data/$it/a; done"
+    namespace.start_pod("filler", client_image(), f"{fill}; sleep infinity", {}, "overlay-data")
+    namespace.apply("overlay", "tls", "overlay-data")
+    found = wait_until("the workers have files", lambda: client.run("query search PM2"), 1)
+    assert sorted(found.split()) == ["C/a:PM2.5", "D/a:PM2.5", "F/a:PM2.5"]
+    namespace.kubectl("delete", "pod", "filler")
+
+
 @contextlib.contextmanager
 def console_session(namespace: Namespace, authority: pathlib.Path | None = None):
     """Logs in with the token from the log, and waits until the console shows all other pods."""
@@ -283,6 +299,8 @@ def test_system_works_after_every_change(namespace, name):
             lose_volume(client)
             client.check("lose_volume")
         turn_on_tls(client)
+        if name == "overlay":
+            query_a_volume(client)
         with console_session(namespace, namespace.directory / "certs/ca.crt") as session:
             if client.system.has_tls:
                 wait_until("spans arrive", lambda: session.call("/traces")["traces"], 1)

@@ -11,7 +11,7 @@ use proto::compat::overlay_node_client::OverlayNodeClient;
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use serde::{Deserialize, Serialize};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
 /// The maximum size of a response, in bytes.
@@ -22,7 +22,11 @@ const RESPONSE_MARGIN: Duration = Duration::from_millis(250);
 
 pub use overlay_protocol::Range as Part;
 pub use proto::compat::MetricsResponse as CompatMetrics;
-pub use proto::ensemble::overlay::v1::{GetMetricsResponse as Metrics, Operation, Team};
+pub use proto::ensemble::overlay::v1::query_response::Content;
+pub use proto::ensemble::overlay::v1::worker_report::Outcome;
+pub use proto::ensemble::overlay::v1::{
+    GetMetricsResponse as Metrics, Operation, QueryRequest, QueryResponse, Team,
+};
 
 /// Sends requests to one process. Clones share its connection.
 #[derive(Clone, Debug)]
@@ -214,6 +218,23 @@ impl Client {
             }
             Err(status) => Err(status.into()),
         }
+    }
+
+    /// Starts a query. Its last message is a summary, which arrives within `timeout` if that is set.
+    ///
+    /// # Errors
+    ///
+    /// The variant of [`Error`] shows whether a retry can help.
+    pub async fn query(
+        &self,
+        query: QueryRequest,
+        timeout: Option<Duration>,
+    ) -> Result<Streaming<QueryResponse>, Error> {
+        let mut request = Request::new(query);
+        if let Some(timeout) = timeout {
+            request.set_timeout(timeout);
+        }
+        Ok(self.service.clone().query(request).await?.into_inner())
     }
 
     /// Returns the load of the process, which may be a legacy server.

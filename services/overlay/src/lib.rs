@@ -8,6 +8,7 @@
 pub mod client;
 pub mod config;
 pub mod lint;
+mod operations;
 mod role;
 mod service;
 pub mod work;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::client::channel::is_loopback;
 use chassis::peers::{Identity, Peer, Peers};
 use chassis::{Chassis, Environment, Inbox, Role, Settings as _, drive};
 use overlay_protocol::{Additions, Overlay, Topology};
@@ -16,7 +17,8 @@ use serde_json::json;
 
 use crate::config::Config;
 use crate::lint::lint;
-use crate::service::{Calls, Metrics, Neighbors, Service};
+use crate::operations::Directories;
+use crate::service::{Calls, Metrics, Neighbors, Operations, Service, StandIns};
 
 /// The version of the messages. Increase it with every incompatible change.
 const VERSION: u32 = 3;
@@ -31,9 +33,17 @@ chassis::settings! {
         id: String = "",
         /// Addresses that override those in the file, as `A=192.168.1.1:50051,B=…`.
         addresses: Option<Vec<Peer>> = "",
-        /// The maximum number of concurrent requests.
+        /// The directory with the files that queries read. Worker C has those in its subdirectory
+        /// `C`.
+        data: Option<String> = "",
+        /// The directory with the programs that queries may run on a worker.
+        operations: Option<String> = "",
+        /// Whether a worker with data or operations may do without certificates outside loopback.
+        /// Anyone who can reach the overlay can then read those files and run those programs.
+        without_tls: bool = "off",
+        /// The maximum number of concurrent requests for each team.
         active_limit: usize = "100" in 1..,
-        /// The maximum number of queued requests. Only the leader has a queue.
+        /// The maximum number of queued requests for each team.
         queue_limit: usize = "200",
         /// The timeout for requests that don't specify one, in milliseconds.
         request_timeout: Duration = "10000" in 1..=60_000,
@@ -51,21 +61,21 @@ chassis::settings! {
 pub static LEADER: Role = role(
     "overlay-leader",
     "The overlay's leader, which queues requests and fans them out to the teams.",
-    |chassis| Box::pin(process(chassis, overlay_protocol::Role::Leader)),
+    |chassis| Box::pin(process(chassis, overlay_protocol::Role::Leader, None)),
 );
 
 /// The leader of a team: B and E.
 pub static TEAM_LEADER: Role = role(
     "overlay-team-leader",
     "An overlay team leader, which splits requests among its neighboring workers.",
-    |chassis| Box::pin(process(chassis, overlay_protocol::Role::TeamLeader)),
+    |chassis| Box::pin(process(chassis, overlay_protocol::Role::TeamLeader, None)),
 );
 
 /// A member of a team: C, D and F.
 pub static WORKER: Role = role(
     "overlay-worker",
-    "An overlay worker, which processes its part of each request.",
-    |chassis| Box::pin(process(chassis, overlay_protocol::Role::Worker)),
+    "An overlay worker, which processes its part of each request, and runs queries on its files.",
+    |chassis| Box::pin(process(chassis, overlay_protocol::Role::Worker, Some(open_directories))),
 );
 
 /// Every role of the overlay.
@@ -125,7 +135,36 @@ fn protocol_config(
     })
 }
 
-async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::Result<()> {
+type Open = fn(&Chassis, &Settings, &Config) -> anyhow::Result<Arc<dyn Operations>>;
+
+fn open_directories(
+    chassis: &Chassis,
+    settings: &Settings,
+    config: &Config,
+) -> anyhow::Result<Arc<dyn Operations>> {
+    let Settings { id, data, operations, without_tls, .. } = settings;
+    let common = &chassis.common;
+    // A client can reach the worker through any other process.
+    let is_on_loopback = chassis.address.ip().is_loopback()
+        && !common.all_interfaces
+        && config.processes.values().all(|process| is_loopback(&process.address()));
+    // Only `compose.yaml` has this combination. On two machines, each process has a listen address.
+    let is_under_compose = common.in_container && common.all_interfaces && common.listen.is_none();
+    let is_protected = is_on_loopback || is_under_compose || chassis.connector.is_secure();
+    ensure!(
+        is_protected || *without_tls || data.as_ref().or(operations.as_ref()).is_none(),
+        "anyone on the network could read this worker's files and run its operations; use \
+         certificates (see docs/certificates.md), or set OVERLAY_WITHOUT_TLS=on"
+    );
+    let own = &chassis.environment;
+    Ok(Arc::new(Directories::open(id, data.as_deref(), operations.as_deref(), own)?))
+}
+
+async fn process(
+    mut chassis: Chassis,
+    role: overlay_protocol::Role,
+    open: Option<Open>,
+) -> anyhow::Result<()> {
     let settings: Settings = chassis.environment.read()?;
     let config = config(&settings)?;
     let topology = Arc::new(config.topology()?);
@@ -142,10 +181,12 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
     if let Ok(address) = config.process(&settings.id)?.address().parse() {
         chassis.check_published_address(address)?;
     }
+    let operations = open.map(|open| open(&chassis, &settings, &config)).transpose()?;
     // The process finishes its requests after the signal.
     let shutdown = std::mem::take(&mut chassis.shutdown);
     let (inbox, receiver) = Inbox::new();
-    let peers = peers(&chassis, &config, &topology, me, inbox.clone())?;
+    let stand_ins = Arc::<StandIns>::default();
+    let peers = peers(&chassis, &config, &topology, me, inbox.clone(), stand_ins.clone())?;
     let metrics = Arc::new(Metrics::new(&chassis.telemetry.meter(), info.host));
     let service = Service {
         me,
@@ -158,6 +199,10 @@ async fn process(mut chassis: Chassis, role: overlay_protocol::Role) -> anyhow::
         timeout: settings.request_timeout,
         calls: Arc::new(Calls::new(inbox.clone())),
         connections: BTreeMap::new(),
+        down: <_>::default(),
+        connector: chassis.connector.clone(),
+        stand_ins,
+        operations,
     };
     let mut random = StdRng::seed_from_u64(chassis::seed());
     let protocol_config = protocol_config(&settings, me, Additions::all(!chassis.common.textbook))?;
@@ -189,9 +234,10 @@ fn cluster_name(topology: &Topology) -> String {
 fn peers(
     chassis: &Chassis,
     config: &Config,
-    topology: &Topology,
+    topology: &Arc<Topology>,
     me: NodeId,
     inbox: Inbox<Overlay>,
+    stand_ins: Arc<StandIns>,
 ) -> anyhow::Result<Peers<Overlay>> {
     let peer = |id: NodeId| {
         let name = topology.process(id).name.clone();
@@ -207,9 +253,10 @@ fn peers(
         seeds,
         uniqueness: None,
     };
-    let neighbors = topology.process(me).neighbors.clone();
-    let peers = Peers::new(chassis, identity, inbox, Neighbors(neighbors.clone()));
-    for neighbor in neighbors {
+    let connector = chassis.connector.clone();
+    let hooks = Neighbors { me, topology: topology.clone(), connector, stand_ins };
+    let peers = Peers::new(chassis, identity, inbox, hooks);
+    for &neighbor in &topology.process(me).neighbors {
         peers.add(peer(neighbor)?);
     }
     Ok(peers)

@@ -2,15 +2,18 @@
 //! (`docs/origin.md`).
 
 mod metrics;
+mod query;
+mod stand_in;
 mod traces;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use chassis::client::channel::Connector;
 use chassis::peers::{Hooks, Peer, Peers};
 use chassis::status::{exhausted, invalid, status_with_reason};
 use chassis::{
@@ -18,21 +21,24 @@ use chassis::{
     time_left,
 };
 use overlay_protocol::{
-    Event, MAX_TIMEOUT, Message, Notification, Operation, Overlay, Part, Reason, Report, Request,
-    Task, Team, Teams, Topology, View,
+    Event, MAX_TIMEOUT, Message, Notification, OpenRequest, Operation, Overlay, Part, Reason,
+    Report, Request, Role, Route, Task, Team, Teams, Topology, View,
 };
 use proto::compat;
 use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::overlay_service_server::{OverlayService, OverlayServiceServer};
 use protocol::{Input, NodeId, RequestId};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Response, Status};
 use tracing::warn;
 
 pub(crate) use self::metrics::Metrics;
+pub(crate) use self::query::Responses;
+use self::query::Slot;
+pub(crate) use self::stand_in::StandIns;
 use crate::{PAYLOAD_LIMIT, work};
 
 /// The maximum size of a message, in bytes: a payload and its metadata.
@@ -70,11 +76,24 @@ pub(crate) struct Service {
     /// Whether each neighbor was last reported as connected. The protocol also marks a neighbor as
     /// down that has not started yet, but such a neighbor has no entry. Only the driver uses this.
     pub(crate) connections: BTreeMap<NodeId, bool>,
+    /// The neighbors that the protocol has marked as down.
+    pub(crate) down: watch::Sender<BTreeSet<NodeId>>,
+    pub(crate) connector: Connector,
+    pub(crate) stand_ins: Arc<StandIns>,
+    /// Only a worker has them.
+    pub(crate) operations: Option<Arc<dyn Operations>>,
 }
 
-#[derive(Debug)]
+/// What a worker runs for a query. This is a trait so that the other roles' binaries lack the code.
+pub(crate) trait Operations: Send + Sync {
+    /// Returns the operation's lines, followed by a summary. Dropping them ends the operation.
+    fn start(&self, name: String, arguments: Vec<String>) -> Responses;
+}
+
 pub(crate) struct Calls {
     pending: PendingRequests<Overlay, Outcome>,
+    queries: PendingRequests<Overlay, Result<(Slot, Route), Status>>,
+    lists: PendingRequests<Overlay, Vec<OpenRequest>>,
     /// Limits delayed rejections.
     delayed_rejections: Semaphore,
     /// Limits concurrent work.
@@ -86,7 +105,10 @@ pub(crate) struct Calls {
 impl Calls {
     pub(crate) fn new(inbox: Inbox<Overlay>) -> Self {
         Self {
-            pending: PendingRequests::new(inbox, Request::Cancel),
+            pending: PendingRequests::new(inbox.clone(), Request::Cancel),
+            queries: PendingRequests::new(inbox.clone(), Request::EndQuery),
+            // There is nothing to cancel, and a second list is ignored.
+            lists: PendingRequests::new(inbox, Request::List),
             delayed_rejections: Semaphore::new(DELAYED_REJECTIONS_LIMIT),
             workers: Semaphore::new(thread::available_parallelism().map_or(1, NonZero::get)),
             uploads: Arc::default(),
@@ -248,7 +270,7 @@ impl Service {
         self.shutdown.clone().requested().await;
         let finished = async {
             self.inbox.put(Input::Request(Request::Leave)).await;
-            while self.inbox.view().await.is_some_and(|view| view.active + view.queued > 0) {
+            while self.calls.lists.call(Request::List).await.is_some_and(|open| !open.is_empty()) {
                 tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
             }
             // When the next view arrives, the last responses have been sent.
@@ -280,18 +302,28 @@ impl Service {
     }
 }
 
-/// Accepts links only from neighbors.
-pub(crate) struct Neighbors(pub(crate) Vec<NodeId>);
+/// Accepts links only from neighbors, and finds the stand-ins among them.
+pub(crate) struct Neighbors {
+    pub(crate) me: NodeId,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) connector: Connector,
+    pub(crate) stand_ins: Arc<StandIns>,
+}
 
 #[tonic::async_trait]
 impl Hooks for Neighbors {
     async fn verify(&self, peer: &Peer) -> Result<(), Status> {
-        if self.0.contains(&peer.id) {
+        if self.topology.process(self.me).neighbors.contains(&peer.id) {
             return Ok(());
         }
         let message = format!("{} is not a neighbor of this process", peer.name);
         let code = Code::FailedPrecondition;
         Err(status_with_reason("ensemble.overlay", code, "NOT_A_NEIGHBOR", message, []))
+    }
+
+    fn adopt_foreign_server(&self, peer: &Peer) -> bool {
+        self.topology.process(peer.id).role == Role::Worker
+            && self.stand_ins.add(peer.id, &peer.address, &self.connector)
     }
 }
 
@@ -325,12 +357,21 @@ impl EffectHandler<Overlay> for Service {
             Notification::Work(request_id, operation, part) => {
                 self.work(request_id, operation, part)
             }
+            Notification::Routed(id, route) => {
+                let admitted = route.map(|route| (Slot { id, inbox: self.inbox.clone() }, route));
+                self.calls.queries.complete(id, admitted.ok_or(overloaded(query::RETRY_DELAY)));
+            }
+            Notification::Listed(id, requests) => self.calls.lists.complete(id, requests),
             Notification::Event(Event::Down(id)) => {
+                self.down.send_modify(|down| _ = down.insert(id));
                 if self.disconnect(id) {
                     self.publish(&format!("lost the connection to {}", self.name(id)));
                 }
             }
-            Notification::Event(Event::Up(id)) => self.report_connected(id),
+            Notification::Event(Event::Up(id)) => {
+                self.down.send_modify(|down| _ = down.remove(&id));
+                self.report_connected(id);
+            }
             Notification::Event(Event::Left(id)) => {
                 self.disconnect(id);
                 self.publish(&format!("learned that {} is leaving", self.name(id)));
@@ -353,6 +394,7 @@ impl EffectHandler<Overlay> for Service {
                 self.trace_report(report);
             }
         }
+        let Some(message) = self.send_to_stand_in(to, message) else { return };
         if !self.peers.send(to, &message, &spans) {
             self.metrics.count_lost(self.name(to));
         }
@@ -418,6 +460,15 @@ impl OverlayNode for Service {
 
 #[tonic::async_trait]
 impl OverlayService for Service {
+    type QueryStream = Responses;
+
+    async fn query(
+        &self,
+        request: tonic::Request<pb::QueryRequest>,
+    ) -> Result<Response<Responses>, Status> {
+        self.start_query(request).await.map(Response::new)
+    }
+
     async fn forward(
         &self,
         request: tonic::Request<pb::ForwardRequest>,
@@ -439,6 +490,7 @@ impl OverlayService for Service {
         &self,
         _: tonic::Request<pb::GetMetricsRequest>,
     ) -> Result<Response<pb::GetMetricsResponse>, Status> {
-        Ok(Response::new(metrics::response(self.view().await?)))
+        let requests = self.calls.lists.call(Request::List).await.ok_or_else(stopping)?;
+        Ok(Response::new(metrics::response(self.view().await?, requests)))
     }
 }

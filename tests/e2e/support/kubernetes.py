@@ -138,8 +138,11 @@ class Namespace:
             seen.append(state)
             wait_until(f"progress after {state}", lambda: self.unfinished() not in seen, 2)
 
-    def start_pod(self, name: str, image: str, script: str, labels: dict[str, str]) -> None:
-        """Starts a pod that runs a script, and can write to /pod-files."""
+    def start_pod(
+        self, name: str, image: str, script: str, labels: dict[str, str], claim: str = ""
+    ) -> None:
+        """Starts a pod that runs a script, and can write to /pod-files, which may be a claim."""
+        files = {"persistentVolumeClaim": {"claimName": claim}} if claim else {"emptyDir": {}}
         container = {
             "name": name,
             "image": image,
@@ -149,14 +152,14 @@ class Namespace:
             "securityContext": manifests.HARDENED,
             "volumeMounts": [{"name": "files", "mountPath": "/pod-files"}],
         }
-        user = {"runAsNonRoot": True, "runAsUser": USER}
+        user = {"runAsNonRoot": True, "runAsUser": USER, "fsGroup": USER}
         low_ports = {"sysctls": [{"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}]}
         spec = {
             "containers": [container],
             "enableServiceLinks": False,
             "securityContext": {**user, **low_ports, "seccompProfile": {"type": "RuntimeDefault"}},
             "terminationGracePeriodSeconds": 1,
-            "volumes": [{"name": "files", "emptyDir": {}}],
+            "volumes": [{"name": "files", **files}],
         }
         metadata = {"name": name, "labels": labels}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}

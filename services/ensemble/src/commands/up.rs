@@ -8,6 +8,7 @@ use std::path::{PathBuf, absolute};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
+use command::is_of_system;
 use tokio::time::Instant;
 
 use self::temporary::Temporary;
@@ -53,6 +54,7 @@ use crate::supervisor::{Supervisor, stop_signals};
   OVERLAY_A_PORT=40051 ensemble up        on a different port
   GOSSIP_K=2 ensemble up gossip           with a custom setting
   ensemble certs && ensemble up --tls     with mutual TLS
+  ensemble up overlay --data data         with files for `ensemble overlay query`
   ensemble up overlay --config my.json    with the processes that this file lists
   ensemble up --host 1 --addresses 10.0.0.1 10.0.0.2
                                           only host 1's processes; use --host 2 on the other")]
@@ -73,6 +75,12 @@ pub(crate) struct Arguments {
     /// Take the overlay's processes from this file, in the format of two_hosts_config.json
     #[arg(long, value_name = "FILE", overrides_with = "config")]
     pub(crate) config: Option<PathBuf>,
+    /// Give the overlay's workers the files in this directory: worker C has those in DIRECTORY/C
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) data: Option<PathBuf>,
+    /// Let the overlay's clients run the programs in this directory on every worker
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) operations: Option<PathBuf>,
     /// Run only this host's processes, because the other hosts are other machines
     #[arg(long, value_name = "NUMBER")]
     pub(crate) host: Option<u32>,
@@ -102,7 +110,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitCode> {
     let started = Instant::now();
-    let context = with_config_and_addresses(&arguments, context)?;
+    let context = with_options(&arguments, context)?;
     // --textbook is only for these systems, not for those that the console starts later.
     let for_commands = context.environment_for_commands();
     let context = &textbook::select(&context, arguments.textbook);
@@ -168,10 +176,21 @@ pub(crate) async fn run(arguments: Arguments, context: &Context) -> Result<ExitC
     supervisor.run(async || Some(signals.next().await)).await
 }
 
-fn with_config_and_addresses(arguments: &Arguments, context: &Context) -> Result<Context> {
+fn with_options(arguments: &Arguments, context: &Context) -> Result<Context> {
     let mut context = context.with_config(arguments.config.as_deref(), &arguments.names)?;
     for (number, address) in (1..).zip(&arguments.addresses) {
         context.environment.set(&host_variable(number), address.clone());
+    }
+    for (option, directory) in [("data", &arguments.data), ("operations", &arguments.operations)] {
+        let Some(directory) = directory else { continue };
+        let selects = |name: &String| name == ALL || is_of_system(name, "overlay");
+        ensure!(
+            arguments.names.is_empty() || arguments.names.iter().any(selects),
+            "--{option} applies only to overlay; name it, or remove --{option}"
+        );
+        ensure!(directory.is_dir(), "--{option}: there is no directory {}", directory.display());
+        let setting = format!("OVERLAY_{}", option.to_uppercase());
+        context.environment.set(&setting, absolute(directory)?.display().to_string());
     }
     Ok(context)
 }

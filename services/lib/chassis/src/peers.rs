@@ -179,6 +179,12 @@ pub trait Hooks: Send + Sync + 'static {
     /// Called when a link to this peer is rejected, with the reason as a constant and as a text.
     async fn on_rejected(&self, _peer: &Peer, _code: &str, _reason: &str) {}
 
+    /// Called when the gRPC server at a peer's address accepts no links. Returns whether the system
+    /// talks to it in another way, in which case the protocol is not told that it is unreachable.
+    fn adopt_foreign_server(&self, _peer: &Peer) -> bool {
+        false
+    }
+
     /// Whether the protocol keeps calling nodes that have left. A failed connection attempt is then
     /// no sign of a fault, and only a link that breaks or falls silent is reported.
     fn calls_former_members(&self) -> bool {
@@ -224,6 +230,8 @@ struct DialError {
     code: String,
     reason: String,
     warning: Option<pb::TwinWarning>,
+    /// Whether the server lacks `PeerService`.
+    is_foreign: bool,
 }
 
 impl Links {
@@ -549,7 +557,9 @@ impl Links {
         }
     }
 
-    async fn fail(&self, peer: &Peer, DialError { code, reason, warning }: DialError) {
+    async fn fail(&self, peer: &Peer, error: DialError) {
+        let DialError { code, reason, warning, is_foreign } = error;
+        let is_adopted = is_foreign && self.0.hooks.adopt_foreign_server(peer);
         if let Some(warning) = warning {
             tokio::spawn(self.clone().on_warning(warning));
         }
@@ -560,6 +570,9 @@ impl Links {
                 return link.yield_to_peer();
             }
             let Some(is_new) = link.fail(&reason, !code.is_empty()) else { return };
+            if is_adopted {
+                return;
+            }
             self.report_failed_dial(link, &reason);
             is_new
         };
@@ -594,10 +607,13 @@ impl From<Status> for DialError {
         let code = match status.get_details_error_info() {
             Some(info) if status.code() == Code::FailedPrecondition => info.reason,
             _ if status.code() == Code::PermissionDenied => "NO_RIGHT".to_owned(),
-            Some(_) | None => return Self::unreachable(reason(&status)),
+            Some(_) | None => {
+                let is_foreign = status.code() == Code::Unimplemented;
+                return Self { is_foreign, ..Self::unreachable(reason(&status)) };
+            }
         };
         let warning = read_handshake(status.metadata()).and_then(|remote| remote.warning);
-        Self { code, reason: status.message().to_owned(), warning }
+        Self { code, reason: status.message().to_owned(), warning, is_foreign: false }
     }
 }
 

@@ -4,6 +4,8 @@ mod clients;
 mod cluster;
 mod idle;
 mod overload;
+mod queries;
+mod stream_relay;
 mod throughput;
 mod two_hosts;
 
@@ -27,8 +29,19 @@ const _: () = assert!(PAYLOAD.len() == 64);
 struct Cli {
     #[command(flatten)]
     options: Options<Part>,
+    #[command(flatten)]
+    inputs: queries::Inputs,
     #[command(subcommand)]
-    baseline: Option<BaselineServer>,
+    baseline: Option<Baseline>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+#[command(disable_help_subcommand = true)]
+enum Baseline {
+    #[command(flatten)]
+    Shared(BaselineServer),
+    #[command(hide = true)]
+    StreamRelay(stream_relay::StreamRelay),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -41,6 +54,8 @@ enum Part {
     TwoHosts,
     /// Requests per second when the queue is full
     Overload,
+    /// Queries on files, beside ripgrep, local programs, Dask and a bare stream
+    Queries,
     /// The rate under `ensemble up`, with and without traces
     Up,
 }
@@ -78,17 +93,20 @@ impl Schedule {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let Cli { options, baseline } = Cli::parse();
+    let Cli { options, inputs, baseline } = Cli::parse();
     let schedule = if options.quick { Schedule::QUICK } else { Schedule::THOROUGH };
     bench::run(async {
-        if let Some(baseline) = baseline {
-            return baseline.run().await;
+        match baseline {
+            Some(Baseline::Shared(server)) => return server.run().await,
+            Some(Baseline::StreamRelay(relay)) => return relay.run().await,
+            None => (),
         }
         let measure = async |part| match part {
             Part::Idle => idle::measure(schedule).await,
             Part::Throughput => throughput::measure(schedule).await,
             Part::TwoHosts => two_hosts::measure(schedule.rounds).await,
             Part::Overload => overload::measure(schedule).await,
+            Part::Queries => queries::measure(&inputs, schedule.rounds).await,
             Part::Up => {
                 let load = async |up: &Up, time| {
                     let leader = up.address("OVERLAY_A_PORT").to_string();

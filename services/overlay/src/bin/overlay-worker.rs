@@ -4,5 +4,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    chassis::run(&overlay::WORKER)
+    shim::run_if_requested().unwrap_or_else(|| chassis::run(&overlay::WORKER))
 }

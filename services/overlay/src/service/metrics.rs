@@ -6,7 +6,7 @@ use std::time::Duration;
 use chassis::telemetry::{lost_messages, observe};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Gauge, Meter};
-use overlay_protocol::{Reason, Report, Totals, View};
+use overlay_protocol::{OpenRequest, Reason, Report, Totals, View};
 use proto::ensemble::overlay::v1 as pb;
 
 use super::wire::micros;
@@ -39,8 +39,11 @@ impl Metrics {
         // Prometheus can't compute a rate from a series that appears with its first increment.
         partial.add(0, &[]);
         Self {
-            active: gauge("ensemble.overlay.active", "Active requests."),
-            queue_depth: gauge("ensemble.overlay.queue.depth", "Queued requests."),
+            active: gauge("ensemble.overlay.active", "The busiest team's active requests."),
+            queue_depth: gauge(
+                "ensemble.overlay.queue.depth",
+                "The busiest team's queued requests.",
+            ),
             queue_wait: queue_wait.with_description("Age of the oldest queued request.").build(),
             partial,
             requests: counter("ensemble.overlay.requests", "Requests by outcome."),
@@ -91,11 +94,19 @@ pub(crate) fn mean(sum: Duration, count: u64) -> Duration {
     sum.checked_div(u32::try_from(count).unwrap_or(u32::MAX)).unwrap_or_default()
 }
 
-pub(crate) fn response(view: View) -> pb::GetMetricsResponse {
+pub(crate) fn response(view: View, requests: Vec<OpenRequest>) -> pb::GetMetricsResponse {
     let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
     let totals = view.totals;
     let neighbor = |(process_id, alive)| pb::Neighbor { process_id, alive };
+    let request = |open: OpenRequest| pb::OpenRequest {
+        operation: open.operation,
+        teams: open.teams.iter().map(|team| team.name().into()).collect(),
+        queued: open.is_queued,
+        age_us: micros(open.age),
+        lines: open.lines,
+    };
     pb::GetMetricsResponse {
+        requests: requests.into_iter().map(request).collect(),
         process_id: view.id,
         role: view.role.name().into(),
         team: view.team.to_string(),

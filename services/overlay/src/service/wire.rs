@@ -41,6 +41,17 @@ pub(crate) fn team(number: i32) -> Parsed<Option<Team>> {
     }
 }
 
+pub(super) fn team_number(team: Team) -> pb::Team {
+    match team {
+        Team::Green => pb::Team::Green,
+        Team::Pink => pb::Team::Pink,
+    }
+}
+
+pub(super) fn detour(Detour { team, through }: Detour, topology: &Topology) -> pb::Detour {
+    pb::Detour { team: team.name().into(), through: topology.process(through).name.clone() }
+}
+
 /// Parses the processes that a request has passed.
 pub(crate) fn hops(names: &[String], topology: &Topology) -> Parsed<Vec<NodeId>> {
     let max = topology.processes.len();
@@ -148,14 +159,10 @@ pub(crate) fn response(
         .into(),
         part: missing.part.map(part),
     };
-    let detour = |Detour { team, through }: Detour| pb::Detour {
-        team: team.name().into(),
-        through: name(through),
-    };
     let mut response = pb::ForwardResponse {
         visits: report.visits.into_iter().map(visit).collect(),
         missing: report.missing.into_iter().map(missing).collect(),
-        detours: report.detours.into_iter().map(detour).collect(),
+        detours: report.detours.into_iter().map(|it| detour(it, topology)).collect(),
         ..pb::ForwardResponse::default()
     };
     match operation {

@@ -5,10 +5,14 @@ use std::time::Duration;
 
 use chassis::Tls;
 use chassis::client::channel::{Channel, Connector};
-use overlay::client::{Client, Error, Operation, Response, Team};
+use overlay::client::{
+    Client, Content, Error, Operation, Outcome, QueryRequest, QueryResponse, Response, Team,
+};
+use proto::ensemble::overlay::v1::QuerySummary;
 use testing::cluster::Cluster;
 use testing::process::{Process, command};
 use tokio::task::JoinHandle;
+use tonic::Streaming;
 
 /// The timeout of every wait, for a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,6 +94,15 @@ impl Overlay {
         Client::connect(&self.connector(), self.nodes.address(id), TIMEOUT).await.unwrap()
     }
 
+    /// Sends a query to A.
+    pub(crate) async fn start_query(&self, words: &[&str]) -> Streaming<QueryResponse> {
+        self.client('A').await.query(query_request(words), Some(TIMEOUT)).await.unwrap()
+    }
+
+    pub(crate) async fn query(&self, words: &[&str]) -> Found {
+        Found::read(self.start_query(words).await).await
+    }
+
     /// Sends requests to A until a response is complete.
     pub(crate) async fn wait_until_complete(&self) {
         self.until(|response| response.complete).await;
@@ -106,6 +119,47 @@ impl Overlay {
             Ok(response)
         };
         self.nodes.until(attempt).await
+    }
+}
+
+pub(crate) fn query_request(words: &[&str]) -> QueryRequest {
+    let arguments = words[1..].iter().map(|word| (*word).to_owned()).collect();
+    QueryRequest { operation: words[0].into(), arguments, ..<_>::default() }
+}
+
+/// The result of a query.
+#[derive(Debug)]
+pub(crate) struct Found {
+    /// Sorted, without their newlines, and with escapes.
+    pub(crate) lines: Vec<String>,
+    pub(crate) summary: QuerySummary,
+}
+
+impl Found {
+    pub(crate) async fn read(mut responses: Streaming<QueryResponse>) -> Self {
+        let mut lines = Vec::new();
+        loop {
+            let bytes = match responses.message().await.unwrap().unwrap().content.unwrap() {
+                Content::Text(text) => text.into_bytes(),
+                Content::Binary(bytes) => bytes.to_vec(),
+                Content::Summary(summary) => {
+                    assert_eq!(responses.message().await.unwrap(), None);
+                    lines.sort();
+                    return Self { lines, summary };
+                }
+            };
+            let whole = bytes.strip_suffix(b"\n").unwrap().split(|byte| *byte == b'\n');
+            lines.extend(whole.map(|line| line.escape_ascii().to_string()));
+        }
+    }
+
+    /// The workers that did not succeed, each as `D Failed: REASON`.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let lacking = self.summary.workers.iter().filter(|it| it.outcome() != Outcome::Succeeded);
+        let problems: Vec<_> =
+            lacking.map(|it| format!("{} {:?}: {}", it.worker, it.outcome(), it.reason)).collect();
+        assert_eq!(problems.is_empty(), self.summary.complete);
+        problems
     }
 }
 

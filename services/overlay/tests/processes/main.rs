@@ -8,5 +8,8 @@ mod cluster;
 mod compat;
 mod faults;
 mod guarantees;
+#[cfg(unix)]
+mod queries;
 mod shutdown;
+mod stand_in;
 mod traces;

@@ -3,8 +3,9 @@
 import { fetchJson } from "/page/http.js";
 import { element, setText } from "/page/dom.js";
 import { HOP_MS } from "/page/flights.js";
-import { span, truncate, words } from "/page/format.js";
+import { count, span, truncate, words } from "/page/format.js";
 import { path, tree } from "/page/spans.js";
+import { isReporting, nodesOf } from "/page/state.js";
 import { list, number, record, text } from "/page/values.js";
 
 export * from "./stage.js";
@@ -50,6 +51,19 @@ export const actions = [
     ],
     isRepeatable: true,
   },
+  {
+    label: "Query",
+    fields: [
+      { name: "operation", label: "Operation", value: "sample" },
+      { name: "argument", label: "Arguments", value: "OZONE,9 3" },
+    ],
+    words: ({ operation, argument }) => [
+      "query",
+      "--",
+      operation,
+      ...argument.split(" ").filter(Boolean),
+    ],
+  },
   { label: "Show the queues", fields: [], words: () => ["status"] },
 ];
 
@@ -74,6 +88,23 @@ export function observe(scene, before) {
     scene.hops = hops(response);
     scene.summary = response ? `${summarize(response)} ${explain(response)}` : INTRODUCTION;
   }
+  scene.summary = progress(state) || scene.summary;
+}
+
+/** How far each worker is with its running queries. */
+function progress(state) {
+  const workers = nodesOf(state, "overlay").filter(
+    (node) => isReporting(node) && node.view?.role === "worker",
+  );
+  const parts = workers.flatMap(({ name, view }) =>
+    list(view.queries)
+      .map(record)
+      .map(
+        (query) =>
+          `${name} has sent ${count(number(query.lines))} lines of ${text(query.operation)}`,
+      ),
+  );
+  return parts.length > 0 && `${truncate(parts.join(", "), 200)}.`;
 }
 
 export class Details {

@@ -41,7 +41,7 @@ function addressOf(node) {
 }
 
 export function describe(node, { area }) {
-  const { role, team, active, active_limit, queued, queue_limit, waits_for } = node.state;
+  const { role, team, active, active_limit, queued, queue_limit, waits_for, queries } = node.state;
   const awaited = list(waits_for).join(", ");
   const showsQueue = queued > 0 || (queue_limit > 0 && !area.isLow);
   return {
@@ -53,6 +53,7 @@ export function describe(node, { area }) {
       awaited
         ? `awaits ${awaited}`
         : active > 0 && `${count(active)}/${count(active_limit)} active`,
+      list(queries).length > 0 && `${count(number(queries[0]?.lines))} lines`,
       showsQueue && `${count(queued)}/${count(queue_limit)} queued`,
     ],
     color: TEAM_COLORS.get(team),

@@ -2,6 +2,7 @@
 
 mod files;
 mod forward;
+mod query;
 mod status;
 mod system_test;
 
@@ -15,10 +16,13 @@ pub(crate) use self::forward::Output;
 use crate::PANEL;
 use crate::examples::EXAMPLES;
 
+/// The exit code when a part of the result is missing.
+const INCOMPLETE: u8 = 3;
+
 /// The commands of the overlay.
 pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>(&EXAMPLES);
 
-/// Send requests through processes A to F and inspect their load
+/// Query the workers' files, send requests through processes A to F, and inspect their load
 #[derive(Debug, Parser)]
 #[command(
     name = "overlay",
@@ -26,6 +30,7 @@ pub(crate) static COMMANDS: Commands = Commands::of::<Overlay>(&EXAMPLES);
   ensemble overlay test --stress"
 )]
 enum Overlay {
+    Query(query::Query),
     Forward(forward::Forward),
     Status(status::Status),
     Check(Check),
@@ -39,6 +44,7 @@ impl Run for Overlay {
 
     fn usage(&self) -> Usage {
         match self {
+            Self::Query(query) => query.usage(),
             Self::Forward(forward) => forward.usage(),
             Self::Status(status) => status.usage(),
             Self::Check(_) => Usage::REQUEST,
@@ -49,6 +55,7 @@ impl Run for Overlay {
 
     async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
+            Self::Query(query) => query.run(session).await,
             Self::Forward(forward) => forward.run(session).await,
             Self::Status(status) => status.run(session).await,
             Self::Check(check) => check.run(session, &PANEL, probe(session)).await,

@@ -14,9 +14,14 @@ pub(crate) static EXAMPLES: Examples = Examples {
         )
         .eventually(),
         Example::new(
+            "ensemble overlay query sample OZONE",
+            "each worker searches its own readings, and streams the matches",
+            |output| ["C/", "D/", "F/"].map(|worker| output.matches(worker).count()) == [2; 3],
+        ),
+        Example::new(
             "ensemble overlay status",
             "all six processes report their queues",
-            |output| output.lines().skip(1).count() == 6,
+            |output| output.lines().skip(1).take_while(|line| !line.is_empty()).count() == 6,
         ),
         Example::new(
             "ensemble overlay test",

@@ -3,6 +3,7 @@
 
 mod burst;
 mod checkers;
+mod queries;
 mod setup;
 
 use std::time::Duration;
@@ -33,11 +34,13 @@ const REQUESTS_LIMIT: usize = 4;
 /// How long a client retries to get a complete response, before and after the faults.
 const COMPLETE_TIMEOUT: Duration = Duration::from_secs(10);
 
+const LINES_LIMIT: &str = "If the leader fails, the query ends with an error instead of a summary";
+
 /// The fault test of the leader queue.
 pub(crate) static WORKLOAD: Workload = Workload {
     system: "overlay",
     about: "Clients send texts to the leader to be processed, counted or hashed by one or both \
-            teams.",
+            teams. Another client runs queries.",
     client: |client| Box::pin(run_client(client)),
     finish: Some(|client| Box::pin(finish(client))),
     check: checkers::check,
@@ -57,6 +60,7 @@ pub(crate) static WORKLOAD: Workload = Workload {
             "overlay/correct-result",
             "An incomplete count covers only the processed parts; an incomplete digest is empty",
         ),
+        ("overlay/lines-once", LINES_LIMIT),
         ("overlay/limits", "None"),
     ],
     nemesis: NemesisConfig {
@@ -103,6 +107,7 @@ pub(crate) static TEXTBOOK_WORKLOAD: Workload = Workload {
         ("overlay/missing-reported", "Processes behind a missing one are not named"),
         ("overlay/only-faulty-missing", "None"),
         ("overlay/correct-result", "An incomplete count covers only the processed parts"),
+        ("overlay/lines-once", LINES_LIMIT),
         ("overlay/limits", "None"),
     ],
     ..WORKLOAD
@@ -165,6 +170,7 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
     let teams = setup.teams(&leader_id)?;
     // The processes need a moment to connect to each other after they start.
     wait_until_complete(&mut client, |_| None).await;
+    let queries = (client.number == 0).then(|| tokio::spawn(queries::run_client(client.fork())));
     let mut connection = None;
     let mut requests = JoinSet::new();
     while client.next().await {
@@ -195,6 +201,9 @@ async fn run_client(mut client: Client) -> Result<(), Failure> {
         }
     }
     requests.join_all().await;
+    if let Some(queries) = queries {
+        queries.await?;
+    }
     Ok(())
 }
 

@@ -90,7 +90,11 @@ const UNTRACED_SERVICES: [&str; 2] =
     ["grpc.health.v1.Health", "ensemble.observe.v1.ObserveService"];
 
 /// Streams that are single requests. The others are subscriptions, which may last for days.
-const STREAMED_REQUESTS: [&str; 2] = ["ensemble.text.v1.TextService/IsPrime", "Isprime/isprime"];
+const STREAMED_REQUESTS: [&str; 3] = [
+    "ensemble.overlay.v1.OverlayService/Query",
+    "ensemble.text.v1.TextService/IsPrime",
+    "Isprime/isprime",
+];
 
 /// Peer links are exempt from the body limits, so that clients cannot break them. The number of
 /// links and the size of their messages have their own limits.

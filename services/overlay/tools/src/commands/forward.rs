@@ -9,10 +9,8 @@ use overlay::client::{Detour, Error, Missing, Part, Response, Visit};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::INCOMPLETE;
 use crate::choices::{Operation, Team};
-
-/// The exit code when a part of the response is missing.
-const INCOMPLETE: u8 = 3;
 
 /// Send one request through the overlay; exit with 3 if the response is incomplete
 #[derive(Debug, Args)]
@@ -89,14 +87,12 @@ impl Forward {
     }
 
     async fn payload(&self, session: &Session) -> Result<Vec<u8>, Failure> {
-        let payload = match (&self.file, self.text.as_deref()) {
-            (Some(file), _) => session.read(file).await?,
-            (None, Some("-")) => session.read(&File::<false>::from(OsString::from("-"))).await?,
-            (None, text) => session.bytes(text.unwrap_or_default())?,
-        };
-        match payload.len() {
-            0..=PAYLOAD_LIMIT => Ok(payload),
-            _ => Err(Failure::new("the payload is larger than 8 MiB").remedy("send it in parts")),
+        match (&self.file, self.text.as_deref()) {
+            (Some(file), _) => session.read(file, PAYLOAD_LIMIT).await,
+            (None, Some("-")) => {
+                session.read(&File::<false>::from(OsString::from("-")), PAYLOAD_LIMIT).await
+            }
+            (None, text) => session.bytes(text.unwrap_or_default()),
         }
     }
 }

@@ -6,11 +6,14 @@ use chassis::telemetry::Span;
 use clap::Args;
 use command::{Cell, Color, Failure, Node, Session, Table, Usage};
 use overlay::client::{Client, CompatMetrics, Load};
-use proto::ensemble::overlay::v1::Neighbor;
+use proto::ensemble::overlay::v1::{Neighbor, OpenRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-/// Show how busy the processes are; exit with 1 if one does not respond
+/// The table lists this many requests of each process.
+const LISTED_LIMIT: usize = 10;
+
+/// Show the load and the open requests of the processes; exit with 1 if one does not respond
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ensemble overlay status
@@ -47,7 +50,8 @@ impl Status {
         }
         loop {
             let states = states(session, &nodes).await;
-            session.respond(table(&states), states.iter().map(json).collect::<Value>()).await;
+            let text = table(&states) + &requests(&states);
+            session.respond(text, states.iter().map(json).collect::<Value>()).await;
             match self.watch {
                 Some(seconds) => tokio::time::sleep(Duration::from_secs_f64(seconds)).await,
                 None if states.iter().all(|(_, metrics)| metrics.is_ok()) => return Ok(()),
@@ -98,6 +102,10 @@ fn json((node, metrics): &State) -> Value {
         }
     };
     let neighbors = metrics.neighbors.iter().map(|peer| (&peer.process_id, peer.alive));
+    let request = |OpenRequest { operation, teams, queued, age_us, lines }: &OpenRequest| {
+        json!({ "operation": operation, "teams": teams, "queued": queued, "age_us": age_us,
+            "lines": lines })
+    };
     let metrics = json!({
         "process": metrics.process_id,
         "role": metrics.role,
@@ -114,6 +122,7 @@ fn json((node, metrics): &State) -> Value {
         "mean_total_us": metrics.mean_total_us,
         "mean_queued_us": metrics.mean_queued_us,
         "neighbors": neighbors.collect::<Vec<_>>(),
+        "requests": metrics.requests.iter().map(request).collect::<Vec<_>>(),
     });
     json!({ "node": id, "address": address, "metrics": metrics })
 }
@@ -176,6 +185,33 @@ fn table(states: &[State]) -> String {
         ]);
     }
     table.to_string()
+}
+
+/// A second table with the oldest running and queued requests, if there are any.
+fn requests(states: &[State]) -> String {
+    let mut table = Table::new(["NODE", "REQUEST", "STATE", "WAITS FOR", "AGE", "LINES"]);
+    let mut unlisted = None;
+    for (_, load) in states {
+        let Ok(Load::Native(metrics)) = load else { continue };
+        for request in metrics.requests.iter().take(LISTED_LIMIT) {
+            table.row([
+                Cell::from(&metrics.process_id),
+                (&request.operation).into(),
+                if request.queued { "queued" } else { "running" }.into(),
+                request.teams.join(" ").into(),
+                format!("{:.1} s", request.age_us as f64 / 1e6).into(),
+                request.lines.map_or("-".into(), Cell::from),
+            ]);
+        }
+        if !metrics.requests.is_empty() {
+            *unlisted.get_or_insert(0) += metrics.requests.len().saturating_sub(LISTED_LIMIT);
+        }
+    }
+    match unlisted {
+        None => String::new(),
+        Some(0) => format!("\n\n{table}"),
+        Some(more) => format!("\n\n{table}\n{more} newer ones are not shown; --json lists all"),
+    }
 }
 
 /// The row of a legacy server, with a dash for each metric that it lacks.

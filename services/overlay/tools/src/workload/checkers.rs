@@ -71,7 +71,8 @@ pub(super) fn check(history: &History) -> Vec<CheckResult> {
         Ok(())
     });
     let only_faulty = check_only_faulty_missing(history, &setup, &processes);
-    vec![check_responded(history, &setup), missing, only_faulty, results]
+    let lines = super::queries::check(history, &processes);
+    vec![check_responded(history, &setup), missing, only_faulty, results, lines]
 }
 
 /// Like [`History::check_responses`], but leaves out the setup, which must not count as checked.

@@ -1,0 +1,180 @@
+//! What a worker runs for a query: one of the two built-in operations, or a program of the user's.
+
+mod program;
+mod search;
+
+use std::collections::BTreeMap;
+use std::path::{PathBuf, absolute};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use anyhow::{Context as _, anyhow, ensure};
+use chassis::Environment;
+use chassis::telemetry::{Span, SpanKind};
+use proto::ensemble::overlay::v1 as pb;
+use proto::ensemble::overlay::v1::query_response::Content;
+use proto::ensemble::overlay::v1::worker_report::Outcome;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::service::{Operations, Responses};
+
+/// The maximum length of a line of output, in bytes.
+const LINE_LIMIT: usize = 1 << 20;
+/// How much of the end of an operation's standard error is reported, in bytes.
+const ERROR_LIMIT: usize = 2 << 10;
+/// How many messages an operation may be ahead of the network.
+const AHEAD_LIMIT: usize = 4;
+
+/// A worker's files and programs.
+#[derive(Clone)]
+pub(crate) struct Directories {
+    worker: String,
+    data: Option<PathBuf>,
+    programs: Option<PathBuf>,
+    /// The variables of the programs.
+    environment: Arc<BTreeMap<String, String>>,
+}
+
+impl Directories {
+    /// Fails if a directory is missing, because an empty result would hide that mistake.
+    pub(crate) fn open(
+        worker: &str,
+        data: Option<&str>,
+        programs: Option<&str>,
+        own: &Environment,
+    ) -> anyhow::Result<Self> {
+        let data = data.map(|data| absolute(data).map(|data| data.join(worker))).transpose()?;
+        let programs = programs.map(absolute).transpose()?;
+        if let Some(data) = &data {
+            data.read_dir().with_context(|| {
+                let path = data.display();
+                format!(
+                    "cannot read {path}; each worker needs its own directory, even an empty one"
+                )
+            })?;
+        }
+        if let Some(programs) = &programs {
+            let failed = || format!("OVERLAY_OPERATIONS: cannot read {}", programs.display());
+            programs.read_dir().with_context(failed)?;
+            shim::adopt_orphans();
+        }
+        let mut environment = shim::inherited(own);
+        environment.insert("OVERLAY_ID".to_owned(), worker.to_owned());
+        Ok(Self { worker: worker.to_owned(), data, programs, environment: environment.into() })
+    }
+
+    async fn run(
+        &self,
+        name: &str,
+        arguments: Vec<String>,
+        output: &mut Output,
+    ) -> anyhow::Result<()> {
+        match name {
+            "search" => {
+                let advice = "it has no files; start it with --data or OVERLAY_DATA";
+                let data = self.data.clone().context(advice)?;
+                ensure!(arguments.len() == 1, "expected one argument: search PATTERN");
+                search::files(&self.worker, data, &arguments[0], output).await
+            }
+            "sample" => search::sample(&self.worker, &arguments, output).await,
+            _ => {
+                let program = self.find(name)?;
+                let directory = self.data.as_ref().or(self.programs.as_ref());
+                let launch = shim::Launch {
+                    arguments: [program].into_iter().chain(arguments).collect(),
+                    environment: BTreeMap::clone(&self.environment),
+                    directory: directory.map(|path| path.display().to_string()),
+                    ..shim::Launch::default()
+                };
+                program::run(launch, output).await
+            }
+        }
+    }
+
+    /// Compares the name with the directory's entries, so that it is never interpreted as a path.
+    fn find(&self, name: &str) -> anyhow::Result<String> {
+        let mut names = vec!["search".to_owned(), "sample".to_owned()];
+        for entry in self.programs.iter().flat_map(|path| path.read_dir()).flatten().flatten() {
+            let known = entry.file_name().to_string_lossy().into_owned();
+            if known.starts_with('.') || !entry.path().is_file() {
+                continue;
+            } else if known == name {
+                return Ok(entry.path().display().to_string());
+            }
+            names.push(known);
+        }
+        names.sort();
+        Err(anyhow!("it has no operation {name:?}; use one of {:.500}", names.join(", ")))
+    }
+}
+
+impl Operations for Directories {
+    fn start(&self, name: String, arguments: Vec<String>) -> Responses {
+        let (lines, responses) = mpsc::channel(AHEAD_LIMIT);
+        let own = self.clone();
+        let span = Span::current().child_since("work", SpanKind::Internal, SystemTime::now());
+        span.set_attribute("ensemble.overlay.operation", name.clone());
+        tokio::spawn(async move {
+            let mut output = Output { lines: Lines(lines), errors: Vec::new() };
+            let result = own.run(&name, arguments, &mut output).await;
+            let mut report = pb::WorkerReport {
+                worker: own.worker,
+                error_output: String::from_utf8_lossy(&output.errors).into_owned(),
+                ..pb::WorkerReport::default()
+            };
+            report.set_outcome(Outcome::Succeeded);
+            if let Err(error) = result {
+                report.set_outcome(Outcome::Failed);
+                report.reason = format!("{error:#}");
+                span.fail(report.reason.clone());
+            }
+            drop(span);
+            let summary = pb::QuerySummary { workers: vec![report], ..<_>::default() };
+            // The reader may have left.
+            let _ = output.lines.0.send(response(Content::Summary(summary))).await;
+        });
+        Box::pin(ReceiverStream::new(responses))
+    }
+}
+
+/// Where an operation's output goes.
+struct Output {
+    lines: Lines,
+    /// The end of its standard error.
+    errors: Vec<u8>,
+}
+
+impl Output {
+    fn add_error(&mut self, bytes: &[u8]) {
+        self.errors.extend_from_slice(bytes);
+        self.errors.drain(..self.errors.len().saturating_sub(ERROR_LIMIT));
+    }
+}
+
+/// Takes whole lines. Sending waits for the reader, and fails once the reader has left.
+#[derive(Clone)]
+struct Lines(mpsc::Sender<Result<pb::QueryResponse, Status>>);
+
+impl Lines {
+    const READER_LEFT: &str = "the query was canceled";
+
+    async fn send(&self, lines: Vec<u8>) -> anyhow::Result<()> {
+        self.0.send(response(content(lines))).await.ok().context(Self::READER_LEFT)
+    }
+
+    fn send_blocking(&self, lines: Vec<u8>) -> anyhow::Result<()> {
+        self.0.blocking_send(response(content(lines))).ok().context(Self::READER_LEFT)
+    }
+}
+
+/// Lines travel as text if they can, because tools such as grpcurl show bytes in Base64.
+fn content(lines: Vec<u8>) -> Content {
+    String::from_utf8(lines)
+        .map_or_else(|it| Content::Binary(it.into_bytes().into()), Content::Text)
+}
+
+fn response(content: Content) -> Result<pb::QueryResponse, Status> {
+    Ok(pb::QueryResponse { content: Some(content), ..<_>::default() })
+}
