@@ -1,5 +1,7 @@
 //! Tests with invalid messages, unknown processes and unusual topologies.
 
+mod fairness;
+
 use std::time::Duration;
 
 use overlay_protocol::{
