@@ -220,7 +220,7 @@ impl Client {
         }
     }
 
-    /// Starts a query. Its last message is a summary, which arrives within `timeout` if that is set.
+    /// Starts a query. Its last message is a summary, which arrives within any `timeout`.
     ///
     /// # Errors
     ///

@@ -3,20 +3,21 @@
 mod program;
 mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{PathBuf, absolute};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, bail, ensure};
 use chassis::Environment;
 use chassis::telemetry::{Span, SpanKind};
 use proto::ensemble::overlay::v1 as pb;
 use proto::ensemble::overlay::v1::query_response::Content;
 use proto::ensemble::overlay::v1::worker_report::Outcome;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 
 use crate::service::{Operations, Responses};
 
@@ -65,12 +66,28 @@ impl Directories {
         Ok(Self { worker: worker.to_owned(), data, programs, environment: environment.into() })
     }
 
+    /// A program of the user's takes precedence over a built-in operation of the same name.
     async fn run(
         &self,
         name: &str,
         arguments: Vec<String>,
+        end: Option<Instant>,
         output: &mut Output,
     ) -> anyhow::Result<()> {
+        // The name is only compared with the directory's entries, so it is never used as a path.
+        let mut programs = self.programs();
+        if let Some(program) = programs.remove(name) {
+            let directory = self.data.as_ref().or(self.programs.as_ref());
+            let left = end.map(|end| end.duration_since(Instant::now()));
+            let launch = shim::Launch {
+                arguments: [program.display().to_string()].into_iter().chain(arguments).collect(),
+                environment: BTreeMap::clone(&self.environment),
+                directory: directory.map(|path| path.display().to_string()),
+                time_limit_ms: left.map(|left| left.as_millis() as u64),
+                ..shim::Launch::default()
+            };
+            return program::run(launch, output).await;
+        }
         match name {
             "search" => {
                 let advice = "it has no files; start it with --data or OVERLAY_DATA";
@@ -80,45 +97,30 @@ impl Directories {
             }
             "sample" => search::sample(&self.worker, &arguments, output).await,
             _ => {
-                let program = self.find(name)?;
-                let directory = self.data.as_ref().or(self.programs.as_ref());
-                let launch = shim::Launch {
-                    arguments: [program].into_iter().chain(arguments).collect(),
-                    environment: BTreeMap::clone(&self.environment),
-                    directory: directory.map(|path| path.display().to_string()),
-                    ..shim::Launch::default()
-                };
-                program::run(launch, output).await
+                let names = programs.keys().map(|name| &**name).chain(["sample", "search"]);
+                let names = Vec::from_iter(BTreeSet::from_iter(names)).join(", ");
+                bail!("it has no operation {name:?}; use one of {names:.500}")
             }
         }
     }
 
-    /// Compares the name with the directory's entries, so that it is never interpreted as a path.
-    fn find(&self, name: &str) -> anyhow::Result<String> {
-        let mut names = vec!["search".to_owned(), "sample".to_owned()];
-        for entry in self.programs.iter().flat_map(|path| path.read_dir()).flatten().flatten() {
-            let known = entry.file_name().to_string_lossy().into_owned();
-            if known.starts_with('.') || !entry.path().is_file() {
-                continue;
-            } else if known == name {
-                return Ok(entry.path().display().to_string());
-            }
-            names.push(known);
-        }
-        names.sort();
-        Err(anyhow!("it has no operation {name:?}; use one of {:.500}", names.join(", ")))
+    /// Reads the directory for each query, so that programs can be added while the worker runs.
+    fn programs(&self) -> BTreeMap<String, PathBuf> {
+        let entries = self.programs.iter().flat_map(|path| path.read_dir()).flatten().flatten();
+        let named = entries.map(|it| (it.file_name().to_string_lossy().into_owned(), it.path()));
+        named.filter(|(name, path)| !name.starts_with('.') && path.is_file()).collect()
     }
 }
 
 impl Operations for Directories {
-    fn start(&self, name: String, arguments: Vec<String>) -> Responses {
+    fn start(&self, name: String, arguments: Vec<String>, end: Option<Instant>) -> Responses {
         let (lines, responses) = mpsc::channel(AHEAD_LIMIT);
         let own = self.clone();
         let span = Span::current().child_since("work", SpanKind::Internal, SystemTime::now());
         span.set_attribute("ensemble.overlay.operation", name.clone());
         tokio::spawn(async move {
             let mut output = Output { lines: Lines(lines), errors: Vec::new() };
-            let result = own.run(&name, arguments, &mut output).await;
+            let result = own.run(&name, arguments, end, &mut output).await;
             let mut report = pb::WorkerReport {
                 worker: own.worker,
                 error_output: String::from_utf8_lossy(&output.errors).into_owned(),
@@ -135,7 +137,7 @@ impl Operations for Directories {
             // The reader may have left.
             let _ = output.lines.0.send(response(Content::Summary(summary))).await;
         });
-        Box::pin(ReceiverStream::new(responses))
+        Box::pin(ReceiverStream::new(responses).map(Ok))
     }
 }
 
@@ -155,7 +157,7 @@ impl Output {
 
 /// Takes whole lines. Sending waits for the reader, and fails once the reader has left.
 #[derive(Clone)]
-struct Lines(mpsc::Sender<Result<pb::QueryResponse, Status>>);
+struct Lines(mpsc::Sender<pb::QueryResponse>);
 
 impl Lines {
     const READER_LEFT: &str = "the query was canceled";
@@ -175,6 +177,6 @@ fn content(lines: Vec<u8>) -> Content {
         .map_or_else(|it| Content::Binary(it.into_bytes().into()), Content::Text)
 }
 
-fn response(content: Content) -> Result<pb::QueryResponse, Status> {
-    Ok(pb::QueryResponse { content: Some(content), ..<_>::default() })
+fn response(content: Content) -> pb::QueryResponse {
+    pb::QueryResponse { content: Some(content), ..<_>::default() }
 }

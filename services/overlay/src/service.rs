@@ -86,8 +86,9 @@ pub(crate) struct Service {
 
 /// What a worker runs for a query. This is a trait so that the other roles' binaries lack the code.
 pub(crate) trait Operations: Send + Sync {
-    /// Returns the operation's lines, followed by a summary. Dropping them ends the operation.
-    fn start(&self, name: String, arguments: Vec<String>) -> Responses;
+    /// Returns the operation's lines, followed by a summary. Dropping them ends the operation. A
+    /// program is also stopped at `end`, so that its standard error can still be reported.
+    fn start(&self, name: String, arguments: Vec<String>, end: Option<Instant>) -> Responses;
 }
 
 pub(crate) struct Calls {

@@ -13,7 +13,7 @@ fn first_command_shows_a_request_through_both_hosts_and_keeps_running() {
     let output = sandbox.wait_for_output("kill overlay-e");
     let (introduction, _) = output.split_once("kill overlay-e").expect("it was printed");
     let console = format!("Console: http://127.0.0.1:{}/", sandbox.console[0]);
-    for expected in ["D on host 1", "F on host 2", "6 processes", "overlay test", &console] {
+    for expected in ["D on host 1", "F on host 2", "6 processes", "overlay query", &console] {
         assert!(introduction.contains(expected), "no {expected} in:\n{introduction}");
     }
     assert!(introduction.contains("/#/lessons"), "{introduction}");

@@ -21,7 +21,7 @@ mod windows;
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 use std::{env, fs, thread};
@@ -69,7 +69,7 @@ pub struct Launch {
     /// The working directory, if it is not that of the shim.
     pub directory: Option<String>,
     /// The standard input of the command.
-    pub input: String,
+    pub input: Vec<u8>,
     /// The command may run until this time of [`clock_ms`].
     pub lease_end: u64,
     /// The command is stopped after this time, in milliseconds.
@@ -152,7 +152,7 @@ impl Launch {
         if let Some(mut stdin) = child.stdin.take() {
             let input = self.input.clone();
             // The thread ends when the command exits, even if input is left unread.
-            thread::Builder::new().spawn(move || stdin.write_all(input.as_bytes()))?;
+            thread::Builder::new().spawn(move || stdin.write_all(&input))?;
         }
         Ok(child)
     }
@@ -168,6 +168,14 @@ impl Launch {
             // The operating system does not report which of the two is missing.
             Some(directory) if !fs::exists(directory).unwrap_or(false) => {
                 format!("cannot enter the directory {directory}: {error}")
+            }
+            _ if error.kind() == ErrorKind::NotFound
+                && Path::new(program).is_absolute()
+                && Path::new(program).exists() =>
+            {
+                format!(
+                    "cannot run {program}: its #! line names no interpreter, or ends as on Windows"
+                )
             }
             _ => format!("cannot run {program}: {error}"),
         };

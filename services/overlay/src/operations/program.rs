@@ -49,7 +49,9 @@ impl Reader<'_> {
             bail!(failure);
         }
         // A program that has failed may have stopped in the middle of a line.
+        ensure!(exit.stopped.is_none(), "its program ran out of time");
         ensure!(exit.code == 0, "its program exited with {}", exit.code);
+        ensure!(exit.killed == 0, "its program must wait for its children, which were killed");
         self.output.lines.send(mem::take(&mut self.unfinished)).await
     }
 

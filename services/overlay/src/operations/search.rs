@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use anyhow::{Context as _, bail, ensure};
-use grep_matcher::LineTerminator;
 use grep_regex::{RegexMatcher, RegexMatcherBuilder};
 use grep_searcher::{Searcher, SearcherBuilder, Sink, SinkMatch};
 use tokio::task::JoinSet;
@@ -24,6 +23,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(20);
 const THREADS_LIMIT: usize = 8;
 /// Limits the memory that a pattern may take, in bytes.
 const PATTERN_LIMIT: usize = 10 << 20;
+/// The longest line that can be searched, in bytes.
+const BUFFER_LIMIT: usize = 16 << 20;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Prints `WORKER/PATH:LINE` for each matching line, like `grep -r`. It follows no links.
@@ -97,10 +98,13 @@ pub(super) async fn sample(
     Ok(())
 }
 
-/// `$` also matches before a carriage return, so files from Windows give the same result.
 async fn matcher(pattern: &str) -> anyhow::Result<RegexMatcher> {
     let mut builder = RegexMatcherBuilder::new();
-    builder.multi_line(true).crlf(true).size_limit(PATTERN_LIMIT).dfa_size_limit(PATTERN_LIMIT);
+    builder
+        .multi_line(true)
+        .line_terminator(Some(b'\n'))
+        .size_limit(PATTERN_LIMIT)
+        .dfa_size_limit(PATTERN_LIMIT);
     let pattern = pattern.to_owned();
     let built = tokio::task::spawn_blocking(move || builder.build(&pattern)).await?;
     built.context("the pattern is invalid")
@@ -116,8 +120,7 @@ struct Search {
 impl Search {
     fn new(matcher: RegexMatcher, lines: Lines) -> Self {
         let mut builder = SearcherBuilder::new();
-        builder.line_number(false).line_terminator(LineTerminator::crlf());
-        let searcher = builder.heap_limit(Some(LINE_LIMIT + 2)).build();
+        let searcher = builder.line_number(false).heap_limit(Some(BUFFER_LIMIT)).build();
         let batch = Batch { lines, bytes: Vec::new(), sent: Instant::now() }.into();
         Self { matcher, searcher, batch }
     }
@@ -143,7 +146,7 @@ impl Search {
         searched.map_err(|error| {
             // The library's errors have no kind of their own.
             if error.to_string().contains("allocation limit") {
-                io::Error::other("a line is longer than 1 MiB, so the rest was not searched")
+                io::Error::other("a line is longer than 16 MiB, so the rest was not searched")
             } else {
                 error
             }
@@ -193,6 +196,11 @@ impl Sink for Matches<'_> {
     type Error = io::Error;
 
     fn matched(&mut self, _: &Searcher, line: &SinkMatch<'_>) -> io::Result<bool> {
+        if LINE_LIMIT < line.bytes().len() - usize::from(line.bytes().ends_with(b"\n")) {
+            return Err(io::Error::other(
+                "a match is longer than 1 MiB, so the search ended there",
+            ));
+        }
         let mut batch = self.batch.borrow_mut();
         if batch.bytes.is_empty() {
             batch.bytes.reserve(BATCH_BYTES + BATCH_BYTES / 8);

@@ -62,8 +62,9 @@ impl Service {
         call: tonic::Request<pb::QueryRequest>,
     ) -> Result<Responses, Status> {
         // Each process keeps a margin, so that its summary arrives before its caller gives up.
-        let deadline = time_left(call.metadata())
-            .map(|left| Instant::now() + (left - CLIENT_ROUND_TRIP.min(left / 3)));
+        let with_margin =
+            |left: Duration| Instant::now() + (left - CLIENT_ROUND_TRIP.min(left / 3));
+        let deadline = time_left(call.metadata()).map(with_margin);
         let (_, _, mut request) = call.into_parts();
         let query = self.parse_query(&request)?;
         let teams = query.teams;
@@ -90,7 +91,8 @@ impl Service {
             gather.branches.insert(child, self.branch(child, responses, deadline));
         }
         if let Some(operations) = &self.operations {
-            let responses = operations.start(request.operation, request.arguments);
+            let end = deadline.map(|deadline| with_margin(deadline.duration_since(Instant::now())));
+            let responses = operations.start(request.operation, request.arguments, end);
             gather.branches.insert(self.me, self.branch(self.me, responses, deadline));
         }
         Ok(Box::pin(unfold(Some(gather), async |gather| {

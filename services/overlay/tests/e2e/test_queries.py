@@ -58,3 +58,13 @@ def test_python_worker_takes_part_in_queries(tmp_path):
             assert "failed: F after line 2 (my disk is full)" in result.stderr
         finally:
             server.stop(0)
+
+
+def test_reader_may_pause_for_longer_than_a_ping_may_take(tmp_path, monkeypatch):
+    (tmp_path / "count").write_text("#!/bin/sh\nexec seq 1000000\n")
+    (tmp_path / "count").chmod(0o755)
+    monkeypatch.setenv("OVERLAY_OPERATIONS", str(tmp_path))
+    with cli.up("overlay", tmp_path):
+        wait_until("all respond", lambda: cli.ensemble("overlay", "forward", "hello"))
+        line = f"{cli.build()} overlay query count | (sleep 60; wc -l)"
+        assert topology.run("bash", "-o", "pipefail", "-c", line) == "3000000\n"

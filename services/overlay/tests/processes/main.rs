@@ -8,7 +8,7 @@ mod cluster;
 mod compat;
 mod faults;
 mod guarantees;
-#[cfg(unix)]
+#[cfg(target_os = "linux")]
 mod queries;
 mod shutdown;
 mod stand_in;

@@ -17,11 +17,12 @@ use crate::cluster::{
     Found, LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process, query_request, start,
 };
 
-const OPERATIONS: [(&str, &str); 5] = [
+const OPERATIONS: [(&str, &str); 6] = [
     ("say", r#"printf '%s %s' "$OVERLAY_ID" "$1""#),
     ("fail", "echo whole; [ $OVERLAY_ID != D ] || { printf hal; echo disk full >&2; exit 7; }"),
-    ("wait", "sleep 600 & echo $! >pid; echo $OVERLAY_ID; wait"),
+    ("wait", "sleep 600 & echo $! >pid; echo locked >&2; echo $OVERLAY_ID; wait"),
     ("flood", "yes 0123456789012345678901234567890123456789 & echo $! >pid; wait"),
+    ("leave", "mkfifo ready; setsid sh -c 'echo >ready; sleep 600' & read _ <ready"),
     ("long", "head -c $1 /dev/zero"),
 ];
 
@@ -69,15 +70,15 @@ async fn search_reads_any_bytes_and_stays_inside_its_directory() {
     symlink(root.path().join("secret"), root.path().join("data/C/file-link")).unwrap();
     symlink(root.path(), root.path().join("data/C/directory-link")).unwrap();
     write(&root, "data/C/binary", b"\0\nERROR \xff\0 x");
-    write(&root, "data/C/two\nlines", "ERROR y\n");
+    write(&root, "data/C/two\nlines", "ERROR \ry\n");
     write(&root, "data/D/windows", "\u{feff}ERROR z\r\n");
     let wide = "\u{feff}ERROR w\r\n".encode_utf16().flat_map(u16::to_le_bytes);
     write(&root, "data/F/powershell", wide.collect::<Vec<_>>());
-    let found = cluster.query(&["search", r"^ERROR (?-u:.)*\w$"]).await;
+    let found = cluster.query(&["search", r"^ERROR (?-u:.)*\w\r?$"]).await;
     let expected = [
         "C/2027/log:ERROR C",
         r"C/binary:ERROR \xff\x00 x",
-        "C/two?lines:ERROR y",
+        r"C/two?lines:ERROR \ry",
         "D/2027/log:ERROR D",
         r"D/windows:ERROR z\r",
         "F/2027/log:ERROR F",
@@ -87,11 +88,14 @@ async fn search_reads_any_bytes_and_stays_inside_its_directory() {
     assert_eq!(found.problems(), [""; 0]);
     assert_eq!(found.summary.workers.iter().map(|it| it.lines).collect::<Vec<_>>(), [3, 2, 2]);
 
-    write(&root, "data/F/one-line", vec![b'x'; 2 << 20]);
+    write(&root, "data/D/long-line", vec![b'x'; 2 << 20]);
+    write(&root, "data/F/one-line", vec![b'x'; 17 << 20]);
     let found = cluster.query(&["search", "ERROR F"]).await;
     assert_eq!(found.lines, ["F/2027/log:ERROR F"]);
     assert_eq!(found.problems(), ["F Failed: it could not search every file"]);
     assert!(found.summary.workers[2].error_output.starts_with("F/one-line: a line is longer"));
+    let found = cluster.query(&["search", "^x"]).await;
+    assert!(found.summary.workers[1].error_output.starts_with("D/long-line: a match is longer"));
     assert!(cluster.query(&["search", "("]).await.problems()[0].contains("unclosed group"));
 }
 
@@ -106,6 +110,7 @@ async fn only_the_operators_programs_run_and_their_failures_are_named() {
     let found = cluster.query(&["fail"]).await;
     assert_eq!(found.lines, ["whole"; 3]);
     assert_eq!(found.problems(), ["D Failed: its program exited with 7"]);
+    assert!(cluster.query(&["leave"]).await.problems()[0].contains("must wait for its children"));
     assert_eq!(cluster.query(&["long", "1048576"]).await.problems(), [""; 0]);
     assert!(cluster.query(&["long", "1048577"]).await.problems()[0].ends_with("more than 1 MiB"));
 
@@ -155,6 +160,10 @@ async fn workers_that_are_lost_or_late_are_named_and_a_detour_repeats_nothing() 
     let late = Found::read(client.query(query_request(&["wait"]), timeout).await.unwrap()).await;
     assert!(late.problems().iter().all(|it| it.ends_with("ran out of time")), "{late:?}");
     assert_eq!(late.problems().len(), 3);
+    // On a busy machine, the margin may not suffice for the program's report.
+    for report in late.summary.workers.iter().filter(|it| it.reason.starts_with("its program")) {
+        assert_eq!(report.error_output, "locked\n");
+    }
     until_running(&cluster, &root, &["C", "D", "F"], false).await;
 
     let mut responses = cluster.start_query(&["wait"]).await;

@@ -230,7 +230,7 @@ fn log_that_ends_in_the_middle_of_an_in_place_restore_is_not_converted() {
     assert!(error.contains("ends in the middle of `ensemble raft restore`"), "{error}");
 }
 
-/// Only versions with the strict quota wrote `has_watermark`. The deleted key counted toward theirs.
+/// Only versions with the strict quota wrote `has_watermark`. It counted the deleted key.
 #[tokio::test]
 async fn write_that_depends_on_an_unknown_quota_rule_is_not_guessed_at() {
     for (field, bytes, opens) in [
