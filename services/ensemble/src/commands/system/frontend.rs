@@ -18,6 +18,7 @@ use command::{
     Cache, Certs, Commands, FILE_LIMIT, Frontend, INTERRUPTED, Node, Output, OutputStream, Program,
     Response, Usage, has_role,
 };
+use tokio::task::spawn_blocking;
 use tokio_stream::StreamExt as _;
 
 use crate::cluster::{by_hand, containers};
@@ -367,7 +368,9 @@ impl Printer {
             match output {
                 None => return Ok(0),
                 Some(Output::Response(response)) => {
-                    let printed = self.print(&response, terminal.is_shell);
+                    // A slow reader blocks this, and the connections must go on answering pings.
+                    let is_shell = terminal.is_shell;
+                    let printed = spawn_blocking(move || self.print(&response, is_shell)).await?;
                     // After `| head`, the command cleans up as it does after Ctrl-C.
                     if printed.is_err() && running.interrupt() {
                         let _ =
