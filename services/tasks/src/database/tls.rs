@@ -5,11 +5,13 @@
 //! it through a socket in a private directory.
 
 use std::collections::BTreeMap;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use chassis::Environment;
+use chassis::platform::local_socket::{self, Accept as _, Stream};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -20,47 +22,64 @@ use sqlx::ConnectOptions as _;
 use sqlx::any::AnyConnectOptions;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 /// The message with which a client asks PostgreSQL for TLS: its length and its code.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-/// Starts the relay, which runs until the result is dropped, and points the options at it. A
-/// machine without authorities needs none, and our images have neither those nor a `/tmp`.
-pub(super) fn relay(
-    mut options: AnyConnectOptions,
-) -> anyhow::Result<(AnyConnectOptions, JoinSet<()>)> {
+/// Adds the root certificate that libpq uses if a URL names none.
+pub(crate) fn with_default_root(location: &str, environment: &Environment) -> String {
+    let home = environment.get("HOME").map(|home| Path::new(home).join(".postgresql/root.crt"));
+    let root =
+        environment.get("PGSSLROOTCERT").map(PathBuf::from).or(home.filter(|it| it.exists()));
+    match (location.parse::<AnyConnectOptions>(), root) {
+        (Ok(AnyConnectOptions { database_url: mut url, .. }), Some(root))
+            if url.scheme().starts_with("postgres") && !location.contains("sslrootcert=") =>
+        {
+            url.query_pairs_mut().append_pair("sslrootcert", &root.to_string_lossy());
+            url.into()
+        }
+        (_, _) => location.to_owned(),
+    }
+}
+
+/// Starts the relay if the server is to be verified, and points the options at it. It runs until
+/// the result is dropped.
+pub(super) fn relay(options: &mut AnyConnectOptions) -> anyhow::Result<JoinSet<()>> {
     let mut relay = JoinSet::new();
     let url = &mut options.database_url;
     let parameters: BTreeMap<_, _> = url.query_pairs().into_owned().collect();
-    if !parameters.contains_key("sslrootcert") {
-        return Ok((options, relay));
+    if !parameters.contains_key("sslrootcert") || !local_socket::IS_UNIX_SOCKET {
+        return Ok(relay);
     }
     let server = PgConnectOptions::from_url(url)?;
     let checks_name = matches!(server.get_ssl_mode(), PgSslMode::VerifyFull);
-    let verifies = checks_name || matches!(server.get_ssl_mode(), PgSslMode::VerifyCa);
-    if !verifies || rustls_native_certs::load_native_certs().certs.is_empty() {
-        return Ok((options, relay));
+    let verifies =
+        checks_name || matches!(server.get_ssl_mode(), PgSslMode::Require | PgSslMode::VerifyCa);
+    if !verifies || server.get_socket().is_some() || server.get_host().starts_with('/') {
+        return Ok(relay);
     }
-    let directory = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir();
+    // Our images have no /tmp.
+    let directory = tempfile::tempdir().or_else(|_| tempfile::tempdir_in("/dev/shm"));
     let directory = directory.context("cannot create a temporary directory")?;
-    let socket = directory.path().join(format!(".s.PGSQL.{}", server.get_port()));
-    let listener = UnixListener::bind(&socket).context("cannot create a temporary socket")?;
-    let host = directory.path().to_string_lossy();
+    let private = directory.path().join("tls");
+    let listener = local_socket::listen(&private).context("cannot create a temporary socket")?;
+    let socket = private.join(format!(".s.PGSQL.{}", server.get_port()));
+    fs::rename(private.join(local_socket::FILE), socket)?;
+    let host = private.to_string_lossy();
     url.query_pairs_mut().append_pair("host", &host).append_pair("sslmode", "disable");
     let upstream = Arc::new(Upstream { server, parameters, checks_name });
     relay.spawn(async move {
         let _directory = directory;
         loop {
             match listener.accept().await {
-                Ok((local, _)) => drop(tokio::spawn(upstream.clone().serve(local))),
+                Ok(local) => drop(tokio::spawn(upstream.clone().serve(local))),
                 Err(_) => tokio::time::sleep(super::RETRY_INTERVAL).await,
             }
         }
     });
-    Ok((options, relay))
+    Ok(relay)
 }
 
 struct Upstream {
@@ -71,7 +90,7 @@ struct Upstream {
 
 impl Upstream {
     /// Reports a failure to sqlx as the server would, so that its cause reaches the log.
-    async fn serve(self: Arc<Self>, mut local: UnixStream) -> io::Result<()> {
+    async fn serve(self: Arc<Self>, mut local: Stream) -> io::Result<()> {
         let Err(error) = self.forward(&mut local).await else { return Ok(()) };
         let fields = format!("SFATAL\0C08006\0M{error:#}\0\0");
         let length = (fields.len() as u32 + 4).to_be_bytes();
@@ -79,7 +98,7 @@ impl Upstream {
         io::copy(&mut local, &mut io::sink()).await.map(drop)
     }
 
-    async fn forward(&self, local: &mut UnixStream) -> anyhow::Result<()> {
+    async fn forward(&self, local: &mut Stream) -> anyhow::Result<()> {
         let host = self.server.get_host();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
         let connector = TlsConnector::from(Arc::new(self.config()?));
@@ -103,10 +122,11 @@ impl Upstream {
             read.with_context(|| format!("cannot read certificates from {path}"))
         };
         let mut roots = RootCertStore::empty();
-        let authorities: Vec<_> = certificates(&self.parameters["sslrootcert"])?;
-        roots.add_parsable_certificates(authorities);
+        let trusted: Vec<_> = certificates(&self.parameters["sslrootcert"])?;
+        roots.add_parsable_certificates(trusted.clone());
         let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
-        let verifier = Arc::new(Verifier { roots, algorithms, checks_name: self.checks_name });
+        let verifier =
+            Arc::new(Verifier { roots, trusted, algorithms, checks_name: self.checks_name });
         let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
         let own = self.parameters.get("sslcert").zip(self.parameters.get("sslkey"));
         let Some((chain, path)) = own else { return Ok(config.with_no_client_auth()) };
@@ -120,6 +140,8 @@ impl Upstream {
 #[derive(Debug)]
 struct Verifier {
     roots: RootCertStore,
+    /// The same certificates. A self-signed server presents one of them as its own.
+    trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     checks_name: bool,
 }
@@ -135,7 +157,9 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let parsed = certificate.try_into()?;
         let all = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
+        if !self.trusted.contains(certificate) {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
+        }
         if self.checks_name {
             verify_server_name(&parsed, name)?;
         }

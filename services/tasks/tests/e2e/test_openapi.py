@@ -185,6 +185,7 @@ def test_only_sslrootcert_vouches_for_the_database(tmp_path):
                     (by_address, "require", "wrong", "UnknownIssuer"),
                     (by_address, "verify-full", "right", "not valid for name"),
                     (by_address, "verify-ca", "right", None),
+                    (by_address, "require", "db", None),
                     (by_name, "verify-full", "right", None),
                 ]
             ):

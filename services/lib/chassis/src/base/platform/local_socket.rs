@@ -16,7 +16,10 @@ use interprocess::local_socket::{GenericFilePath, ListenerOptions, ToFsName as _
 
 use super::DirBuilderExt as _;
 
-const FILE: &str = "socket";
+/// The name of the socket in its directory.
+pub const FILE: &str = "socket";
+/// Whether that file is a Unix socket, to which other libraries can connect too.
+pub const IS_UNIX_SOCKET: bool = cfg!(unix);
 
 /// Creates the directory and listens in it. This replaces a socket that a killed process has left
 /// behind, so the caller must ensure that no other process still listens there.
