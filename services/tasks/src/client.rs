@@ -119,6 +119,16 @@ impl Client {
         Ok(call!(self.submit(pb::SubmitRequest { spec }))?.id)
     }
 
+    /// Submits all of these tasks or none, and returns their ids in the same order.
+    pub async fn submit_batch(&self, mut specs: Vec<Spec>) -> Result<Vec<i64>, CallError> {
+        let prefix = chassis::secret();
+        for (number, spec) in specs.iter_mut().enumerate().filter(|(_, it)| it.key.is_empty()) {
+            spec.key = format!("{prefix}-{number}");
+        }
+        let specs = specs.into_iter().map(wire::write_spec).collect();
+        Ok(call!(self.submit_batch(pb::SubmitBatchRequest { specs }))?.ids)
+    }
+
     /// Returns a task with its earlier attempts and its subtasks.
     pub async fn show(&self, id: i64) -> Result<Details, CallError> {
         read(wire::read_details(call!(self.get(pb::GetRequest { id }))?))

@@ -2,7 +2,6 @@
 
 mod migration;
 pub(crate) mod state;
-#[cfg(unix)]
 mod tls;
 
 use std::fs::File;
@@ -20,9 +19,10 @@ use self::state::{
     AWAITS_LIMIT, CANCELLED, FAILED, IS_BLOCKED, IS_FINISHED, IS_QUEUED, IS_UNBLOCKED,
     IS_UNFINISHED, LOST, READY, RUNNING, WAITING,
 };
+pub(crate) use self::tls::with_default_root;
 
 /// The version of [`SCHEMA`], and of the JSON in its columns. A new one needs a [`migration`].
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 
 /// The statements that create the tables. `<id>` and `<bytes>` stand for types that the two
 /// databases name differently. `<json_each>` gives PostgreSQL a function that SQLite has built in,
@@ -196,7 +196,6 @@ pub(crate) struct Database {
     pub(crate) idle_timeout: Duration,
     /// Locks other masters out of an SQLite database.
     _lock: Option<FileLock>,
-    #[cfg(unix)]
     _relay: tokio::task::JoinSet<()>,
 }
 
@@ -215,9 +214,8 @@ impl Database {
         };
         let options: AnyConnectOptions =
             url.parse().context("expected a file path or a postgres:// URL")?;
-        let options = interpret_as_libpq(options).disable_statement_logging();
-        #[cfg(unix)]
-        let (options, relay) = tls::relay(options)?;
+        let mut options = interpret_as_libpq(options).disable_statement_logging();
+        let relay = tls::relay(&mut options)?;
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
         let reader = reader.after_connect(move |connection, _| {
             Box::pin(async move {
@@ -234,14 +232,17 @@ impl Database {
             is_shared,
             idle_timeout: Duration::ZERO,
             _lock: lock,
-            #[cfg(unix)]
             _relay: relay,
         };
         let started = Instant::now();
+        let mut has_failed = false;
         let mut connection = loop {
             match database.connect().await {
                 Ok(connection) => break connection,
-                Err(_) if is_shared && started.elapsed() < START_TIMEOUT => {
+                Err(error) if is_shared && started.elapsed() < START_TIMEOUT => {
+                    if !std::mem::replace(&mut has_failed, true) {
+                        tracing::warn!(%error, "cannot connect to the database, and keeps trying");
+                    }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) => return Err(error).context("cannot connect"),

@@ -42,7 +42,9 @@ use crate::queue::{
     Counts, Effect, Error, FinishedTask, Heartbeat, NewTask, Reader, Reconciliation, Result,
     Transaction,
 };
-use crate::task::{Assignment, AttemptId, SPEC_LIMIT, Spec, State, now_ms};
+use crate::task::{
+    Assignment, AttemptId, BATCH_TASKS_LIMIT, SPEC_LIMIT, Spec, State, check_limits, now_ms,
+};
 use crate::traces::{self, ScheduleTraces};
 
 /// How long a task may be due with nothing running before the master reports that it's stuck.
@@ -283,22 +285,45 @@ impl Master {
     }
 
     /// Adds a task, which joins the current trace. It is on disk when this returns.
-    pub(crate) async fn submit(&self, mut spec: Spec) -> Result<i64> {
-        if self.0.config.broadcasts {
-            spec.broadcast_by_default();
-        }
+    pub(crate) async fn submit(&self, spec: Spec) -> Result<i64> {
         let permit = self.admit(spec.size().min(SPEC_LIMIT))?;
         let span = Span::current();
-        let task = NewTask::new(spec)?.with_parent_span(&span);
+        let task = self.new_task(spec)?.with_parent_span(&span);
         let id = if task.is_plain() {
             let (caller, outcome) = oneshot::channel();
             self.call(Job::Submit((task, permit).into(), caller), outcome).await?
         } else {
-            self.change((task, permit), |txn, (task, _)| Box::pin(txn.submit(task))).await?
+            self.change(([task], permit), |txn, (task, _)| Box::pin(txn.submit(task))).await?[0]
         };
         traces::set_task(&span, id);
         log_limited!(INFO, "accepted tasks", "accepted task {id}");
         Ok(id)
+    }
+
+    /// Adds all of these tasks or none. They join no trace, which would get too large to read.
+    pub(crate) async fn submit_batch(&self, specs: Vec<Spec>) -> Result<Vec<i64>> {
+        check_limits(&[("specs", specs.len() as u64, " tasks", BATCH_TASKS_LIMIT as u64)])?;
+        let permit = self.admit(specs.iter().map(Spec::size).sum())?;
+        let validate = |(index, spec)| {
+            self.new_task(spec).map_err(|error| match error {
+                Error::Invalid(field, reason) => {
+                    Error::Invalid(format!("[{index}].{field}"), reason)
+                }
+                Error::NotFound(_) | Error::Conflict(_) | Error::Busy | Error::Database(_) => error,
+            })
+        };
+        let tasks = specs.into_iter().enumerate().map(validate).collect::<Result<Vec<_>>>()?;
+        let ids =
+            self.change((tasks, permit), |txn, (tasks, _)| Box::pin(txn.submit(tasks))).await?;
+        log_limited!(INFO, "accepted tasks", "accepted {} tasks", ids.len());
+        Ok(ids)
+    }
+
+    fn new_task(&self, mut spec: Spec) -> Result<NewTask> {
+        if self.0.config.broadcasts {
+            spec.broadcast_by_default();
+        }
+        NewTask::new(spec)
     }
 
     /// Reserves room for a request that waits for the database. Its job must keep the permit,

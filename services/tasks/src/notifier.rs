@@ -136,7 +136,7 @@ impl Notifier {
                 let launch = Launch {
                     arguments: vec![SHELL.into(), "-c".into(), line.clone()],
                     environment,
-                    input: body + "\n",
+                    input: (body + "\n").into(),
                     time_limit_ms: Some(TIMEOUT.as_millis() as u64),
                     ..Launch::default()
                 };

@@ -57,6 +57,7 @@ pub(crate) fn routes(
     let api = Api { master, access, shutdown };
     let routes = Router::new()
         .route("/tasks", get(handlers::list).post(handlers::submit))
+        .route("/tasks/batch", post(handlers::submit_batch))
         .route("/tasks/cancel", post(handlers::cancel))
         .route("/tasks/retry", post(handlers::retry))
         .route("/tasks/{id}", get(handlers::show))

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::access::{self, Access, TokenSource};
 use crate::cgroup;
-use crate::database::Database;
+use crate::database::{Database, with_default_root};
 use crate::master::{self, Master, Metrics};
 use crate::notifier::Notifier;
 use crate::rest;
@@ -180,7 +180,8 @@ async fn serve_master(chassis: Chassis) -> anyhow::Result<()> {
     if let Some(warning) = access::warning(&chassis.environment) {
         tracing::warn!("{warning}");
     }
-    let database = open_database(&settings.database).await?;
+    let database =
+        open_database(&with_default_root(&settings.database, &chassis.environment)).await?;
     let config = master::Config {
         lease: settings.lease,
         retention: Duration::from_secs(settings.retention_hours * 3600),
@@ -321,6 +322,7 @@ fn limits(settings: &WorkerSettings, chassis: &Chassis) -> anyhow::Result<Limits
     let memory = settings.memory_mib.map(|mebibytes| mebibytes << 20);
     let token_file = PathBuf::from(settings.worker_token_file.clone().unwrap_or_default());
     Ok(Limits {
+        is_in_container: chassis.common.in_container,
         environment,
         secrets,
         shell: settings.shell.as_deref().unwrap_or(platform::SHELL).to_owned(),

@@ -245,6 +245,15 @@ impl TaskService for Service {
         Ok(Response::new(pb::SubmitResponse { id }))
     }
 
+    async fn submit_batch(
+        &self,
+        request: Request<pb::SubmitBatchRequest>,
+    ) -> RpcResult<pb::SubmitBatchResponse> {
+        let specs = change(request)?.specs.into_iter().map(wire::read_spec);
+        let ids = self.master.submit_batch(specs.collect::<Result<_, _>>()?).await?;
+        Ok(Response::new(pb::SubmitBatchResponse { ids }))
+    }
+
     async fn get(&self, request: Request<pb::GetRequest>) -> RpcResult<pb::GetResponse> {
         let details = self.master.reader().details(request.get_ref().id).await?;
         Ok(rejectable(Response::new(wire::write_details(details))))

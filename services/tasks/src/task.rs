@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use chassis::status::{Parsed, field_error};
 use chassis::telemetry::Span;
 use clap::ValueEnum;
@@ -15,6 +17,8 @@ use tasks_protocol::Semantics;
 
 /// The maximum size of a specification, in bytes.
 pub const SPEC_LIMIT: usize = 1 << 20;
+/// The maximum number of tasks in one submission.
+pub const BATCH_TASKS_LIMIT: usize = 1_000;
 /// The maximum number of tasks that one task can wait for.
 pub(crate) const AFTER_LIMIT: u64 = 1_000;
 const ATTEMPTS_LIMIT: u64 = 1_000;
@@ -35,10 +39,11 @@ pub(crate) const WORKER_LABEL: &str = "worker";
 /// The reason of a task that went to a legacy worker, which reports no outcome.
 pub const SENT: &str = "sent";
 /// The fields of [`Spec`] that a legacy worker does not support: it receives only a command line.
-pub(crate) const NOT_FOR_LEGACY: [&str; 8] = [
+pub(crate) const NOT_FOR_LEGACY: [&str; 9] = [
     "env",
     "directory",
     "input",
+    "input_base64",
     "time_limit_ms",
     "attempts",
     "at_most_once",
@@ -65,12 +70,15 @@ pub struct Spec {
     /// database, so use `secrets` for passwords.
     #[serde(skip_serializing_if = "Labels::is_empty")]
     pub env: Labels,
-    /// The working directory, which defaults to the worker's. `~` is the worker user's home.
+    /// The working directory, which defaults to `~`: the home directory of the worker's user.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub directory: String,
     /// The standard input of the command.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub input: String,
+    /// Standard input that is not text, in Base64. Set either this or `input`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub input_base64: String,
     /// How long the command may run before it is stopped. The default is the worker's own limit.
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(test, schema(maximum = 31_622_400_000_u64))]
@@ -163,9 +171,10 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 impl Spec {
     /// Estimates the memory that it needs, in bytes, without the cost of serializing it.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         let pairs = self.env.iter().chain(&self.labels).flat_map(|(name, value)| [name, value]);
-        let texts = [&self.cmd, &self.input, &self.directory].into_iter().chain(&self.argv);
+        let texts = [&self.cmd, &self.input, &self.input_base64, &self.directory];
+        let texts = texts.into_iter().chain(&self.argv);
         texts.chain(pairs).map(|text| size_of::<String>() + text.len()).sum()
     }
 
@@ -198,6 +207,7 @@ impl Spec {
             return Err(field_error("env", format!("`{name}` is not a valid variable name")));
         }
         self.check_options()?;
+        self.input_bytes()?;
         check_labels("labels", &self.labels)?;
         if let Target::Labels(labels) = &self.target {
             if labels.is_empty() {
@@ -236,6 +246,25 @@ impl Spec {
                 Err(field_error("secrets", format!("`{name}` is not a valid secret name: {rule}")))
             }
             None => Ok(()),
+        }
+    }
+
+    /// Sets the standard input, as text if it is that.
+    pub fn set_input(&mut self, bytes: Vec<u8>) {
+        match String::from_utf8(bytes) {
+            Ok(text) => self.input = text,
+            Err(error) => self.input_base64 = STANDARD.encode(error.as_bytes()),
+        }
+    }
+
+    /// The standard input, from whichever field has it.
+    pub(crate) fn input_bytes(&self) -> Parsed<Vec<u8>> {
+        match (&*self.input, &*self.input_base64) {
+            (text, "") => Ok(text.into()),
+            ("", encoded) => STANDARD
+                .decode(encoded)
+                .map_err(|error| field_error("input_base64", error.to_string())),
+            (_, _) => Err(field_error("input_base64", "set either this or `input`, but not both")),
         }
     }
 

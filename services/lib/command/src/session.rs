@@ -177,6 +177,13 @@ impl<const SECRET: bool> From<OsString> for File<SECRET> {
     }
 }
 
+impl File {
+    /// Whether it stands for standard input.
+    pub fn is_stdin(&self) -> bool {
+        self.0 == "-"
+    }
+}
+
 /// The context of a command: access to nodes and files, and the channel for its output.
 pub struct Session {
     frontend: Arc<dyn Frontend>,

@@ -121,9 +121,14 @@ impl Shell {
 
     /// Runs a command until it has printed this many responses.
     pub async fn run_until(&self, line: &str, count: usize) -> CommandOutput {
+        self.run_words(&line.split_whitespace().collect::<Vec<_>>(), count).await
+    }
+
+    /// Like [`Self::run_until`], for words that contain spaces.
+    pub async fn run_words(&self, words: &[&str], count: usize) -> CommandOutput {
         let definition = self.commands.definition().no_binary_name(true);
-        let arguments = definition.try_get_matches_from(line.split_whitespace());
-        let arguments = arguments.unwrap_or_else(|error| panic!("{line}: {error}"));
+        let arguments = definition.try_get_matches_from(words);
+        let arguments = arguments.unwrap_or_else(|error| panic!("{words:?}: {error}"));
         let mut running = self.commands.start(&arguments, self.nodes.clone()).expect("arguments");
         let mut printed = CommandOutput::default();
         while printed.json.len() < count

@@ -12,7 +12,7 @@ use super::state::{
 };
 
 /// The step from each version to the next, beginning with version 1.
-pub(super) const STEPS: [&str; VERSION as usize - 1] = [TO_2, TO_3, TO_4, TO_5];
+pub(super) const STEPS: [&str; VERSION as usize - 1] = [TO_2, TO_3, TO_4, TO_5, TO_6];
 
 const TO_2: &str = formatcp!(
     "
@@ -96,3 +96,6 @@ const TO_5: &str = "
 ALTER TABLE tasks ADD COLUMN traceparent TEXT NOT NULL DEFAULT '';
 ALTER TABLE tasks ADD COLUMN requeued_at BIGINT NOT NULL DEFAULT 0;
 ";
+
+/// A task may have `input_base64`, which an earlier master could not read.
+const TO_6: &str = "SELECT 1;";

@@ -22,6 +22,9 @@ pub(super) struct Selection {
     values: AnyArguments,
     /// Few tasks are selected, so that sorting them is faster than a table scan.
     is_selective: bool,
+    /// The tasks are read in the order of one label's index, so that each page costs the same,
+    /// however many tasks have that label.
+    is_by_label: bool,
 }
 
 impl Selection {
@@ -43,9 +46,8 @@ impl Selection {
             let ids = ids.collect::<Vec<_>>().join(", ");
             selection.conditions.push(format!("id IN ({ids})"));
         }
-        selection.is_selective = !filter.labels.is_empty()
-            || !filter.schedule.is_empty()
-            || filter.state == Some(State::Running);
+        selection.is_selective =
+            !filter.schedule.is_empty() || filter.state == Some(State::Running);
         if let Some(state) = filter.state {
             let is_queued = state == State::Queued;
             let comparison =
@@ -54,8 +56,13 @@ impl Selection {
         }
         for (name, value) in &filter.labels {
             let label = selection.bind(format!("{name}={value}"));
-            let condition = format!("id IN (SELECT task FROM labels WHERE label = {label})");
-            selection.conditions.push(condition);
+            if selection.is_by_label || selection.is_selective || !filter.ids.is_empty() {
+                let labeled = "SELECT 1 FROM labels AS other WHERE other.task = id AND other.label";
+                selection.conditions.push(format!("EXISTS ({labeled} = {label})"));
+            } else {
+                selection.is_by_label = true;
+                selection.conditions.push(format!("label = {label} AND id = task"));
+            }
         }
         for (column, value) in [("worker", &filter.worker), ("schedule", &filter.schedule)] {
             if !value.is_empty() {
@@ -87,9 +94,19 @@ impl Selection {
     pub(super) fn before(mut self, id: i64) -> Self {
         if id > 0 {
             let id = self.bind(id);
-            self.conditions.push(format!("id < {id}"));
+            self.conditions
+                .push(format!("{} < {id}", if self.is_by_label { "task" } else { "id" }));
         }
         self
+    }
+
+    /// What to sort by. An expression instead of the column prevents a table scan.
+    fn key(&self) -> &'static str {
+        match (self.is_by_label, self.is_selective) {
+            (true, _) => "task",
+            (false, true) => "+id",
+            (false, false) => "id",
+        }
     }
 
     fn bind<'v>(&mut self, value: impl Encode<'v, Any> + Type<Any>) -> String {
@@ -103,7 +120,9 @@ impl Selection {
         } else {
             format!("WHERE {}", self.conditions.join(" AND "))
         };
-        let text = format!("SELECT {columns} FROM tasks {conditions} {order} LIMIT {limit}");
+        // SQLite never reorders the tables of a cross join.
+        let tables = if self.is_by_label { "labels CROSS JOIN tasks" } else { "tasks" };
+        let text = format!("SELECT {columns} FROM {tables} {conditions} {order} LIMIT {limit}");
         sqlx::query_with(AssertSqlSafe(text), self.values)
     }
 
@@ -114,9 +133,8 @@ impl Selection {
         columns: &str,
         limit: usize,
     ) -> Result<Vec<AnyRow>> {
-        // An expression instead of the column prevents a table scan.
-        let order = if self.is_selective { "ORDER BY +id DESC" } else { "ORDER BY id DESC" };
-        let mut rows = self.query(columns, order, limit).fetch(connection);
+        let order = format!("ORDER BY {} DESC", self.key());
+        let mut rows = self.query(columns, &order, limit).fetch(connection);
         let mut page = Vec::new();
         let mut bytes = 0;
         while let Some(row) = rows.try_next().await? {
@@ -134,7 +152,7 @@ impl Selection {
 
     /// The first ids of selected tasks above `after`.
     pub(super) async fn ids(mut self, txn: &mut Transaction<'_>, after: i64) -> Result<Vec<i64>> {
-        let id = if self.is_selective { "+id" } else { "id" };
+        let id = self.key();
         let after = self.bind(after);
         self.conditions.push(format!("{id} > {after}"));
         let query = self.query("id", &format!("ORDER BY {id}"), BULK_LIMIT);

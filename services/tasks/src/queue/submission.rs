@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use sqlx::Row as _;
 
 use super::{
-    ASSIGNMENT, Effect, Error, IDS, Result, Transaction, assignment, format_sql, list, parse_spec,
-    rows, sql, table,
+    ASSIGNMENT, Effect, Error, IDS, NAMES, Result, Transaction, assignment, format_sql, list,
+    parse_spec, rows, sql, table,
 };
 use crate::database::state::{
     AWAITS_LIMIT, AWAITS_TURN, IS_QUEUED, IS_UNFINISHED, READY, RUNNING, SUCCEEDED, WAITING,
@@ -160,31 +160,57 @@ impl Transaction<'_> {
         self.execute(store).await.map(drop)
     }
 
-    /// Adds a task with its dependencies, or finds the one with the same key.
-    pub(crate) async fn submit(&mut self, task: &NewTask) -> Result<i64> {
-        if !task.spec.key.is_empty() {
-            let existing =
-                sql!("SELECT id, spec FROM tasks WHERE key = $1 AND key <> ''", &*task.spec.key);
-            if let Some(row) = existing.fetch_optional(&mut *self.connection).await? {
-                let id: i64 = row.get("id");
-                let spec: String = row.get("spec");
-                // A relative start such as "in an hour" differs in each submission.
-                let first = Spec { start_at: task.spec.start_at, ..parse_spec(&spec)? };
-                return if first == task.spec {
-                    Ok(id)
-                } else {
-                    Err(Error::Conflict(format!(
-                        "key: task {id} already uses the key `{}` with a different specification; \
-                         use a new key",
-                        task.spec.key
-                    )))
-                };
+    /// Adds tasks with their dependencies, or finds those with the same keys. Returns their ids in
+    /// the same order. Other requests share the transaction, so all checks precede any insert.
+    pub(crate) async fn submit(&mut self, tasks: &[NewTask]) -> Result<Vec<i64>> {
+        let known = self.find_by_key(tasks).await?;
+        let new = tasks.iter().filter(|task| !known.contains_key(&task.spec.key));
+        let new: Vec<_> = new.collect();
+        let mut groups = Vec::new();
+        for group in new.chunk_by(|one, other| one.spec.after == other.spec.after) {
+            groups.push((group, self.mark_dependencies(&group[0].spec.after).await?));
+        }
+        let mut inserted = Vec::new();
+        for (group, awaited) in groups {
+            for id in self.insert_waiting(group, awaited.len()).await? {
+                self.add_dependencies(id, &awaited).await?;
+                inserted.push(id);
             }
         }
-        let awaited = self.mark_dependencies(&task.spec.after).await?;
-        let id = self.insert_waiting(&[task], awaited.len()).await?[0];
-        self.add_dependencies(id, &awaited).await?;
-        Ok(id)
+        let mut inserted = inserted.into_iter();
+        let id = |task: &NewTask| known.get(&task.spec.key).copied().or_else(|| inserted.next());
+        Ok(tasks.iter().filter_map(id).collect())
+    }
+
+    /// Returns the ids of the stored tasks that have these tasks' keys.
+    async fn find_by_key(&mut self, tasks: &[NewTask]) -> Result<BTreeMap<String, i64>> {
+        let mut specs = BTreeMap::new();
+        for NewTask { spec, .. } in tasks.iter().filter(|task| !task.spec.key.is_empty()) {
+            if specs.insert(&*spec.key, spec).is_some() {
+                return Err(Error::Conflict(format!("key: two tasks have the key `{}`", spec.key)));
+            }
+        }
+        let select = sql!(
+            "SELECT id, key, spec FROM tasks WHERE key IN {NAMES} AND key <> ''",
+            list(specs.keys())
+        );
+        let mut known = BTreeMap::new();
+        for row in self.fetch(select).await? {
+            let id: i64 = row.get("id");
+            let key: String = row.get("key");
+            let spec = specs[&*key];
+            // A relative start such as "in an hour" differs in each submission.
+            if *spec
+                != (Spec { start_at: spec.start_at, ..parse_spec(&row.get::<String, _>("spec"))? })
+            {
+                return Err(Error::Conflict(format!(
+                    "key: task {id} already uses the key `{key}` with a different specification; \
+                     use a new key"
+                )));
+            }
+            known.insert(key, id);
+        }
+        Ok(known)
     }
 
     /// Marks tasks as dependencies of another one. Returns those that have not finished.

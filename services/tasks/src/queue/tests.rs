@@ -110,7 +110,7 @@ impl Queue {
     /// Submits a task that is given as JSON.
     async fn submit(&mut self, json: &str) -> Result<i64> {
         let task = NewTask::new(serde_json::from_str(json).unwrap())?;
-        self.try_change(async |txn| txn.submit(&task).await).await
+        Ok(self.try_change(async |txn| txn.submit(&[task]).await).await?[0])
     }
 
     /// Lets a worker send a heartbeat, and take all tasks that match it.
@@ -213,7 +213,7 @@ async fn each_wait_of_a_traced_task_starts_when_it_entered_the_queue() {
     let traceparent = format!("00-{}-{}-01", "07".repeat(16), "07".repeat(8));
     let task = NewTask::new(Spec { cmd: "x".into(), attempts: 2, ..Spec::default() }).unwrap();
     let task = task.with_parent_span(&Span::from_text(&traceparent));
-    let id = queue.change(async |txn| txn.submit(&task).await).await;
+    let id = queue.change(async |txn| txn.submit(&[task]).await).await[0];
     for (attempt, wait_ms) in (1..).zip([100, 200, 300, 400]) {
         queue.advance(wait_ms).await;
         queue.renew("a", 1, []).await;

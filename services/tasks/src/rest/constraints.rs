@@ -13,6 +13,8 @@ use crate::task::{AFTER_LIMIT, NAME_LIMIT, SECRETS_LIMIT};
 /// Matches a name or an empty string.
 const NAME: &str = r"^[^=,*\x00-\x1f\x7f-\x9f]*$";
 const WITHOUT_NUL: &str = r"^[^\x00]*$";
+const BASE64: &str =
+    "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw]==|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=)?$";
 /// Some character that is not white space in Unicode, which differs from `\S`.
 const NOT_BLANK: &str = r"[^\t-\r \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000]";
 
@@ -49,6 +51,7 @@ fn spec() -> Value {
             "argv": { "items": text },
             "env": { "propertyNames": { "pattern": r"^[^=\x00]+$" }, "additionalProperties": text },
             "directory": text,
+            "input_base64": { "pattern": BASE64 },
             "after": { "maxItems": AFTER_LIMIT },
             "key": { "maxLength": NAME_LIMIT, "pattern": WITHOUT_NUL },
             "concurrency_key": name(0),
@@ -61,6 +64,10 @@ fn spec() -> Value {
         "then": { "properties": { "argv": { "maxItems": 0 } } },
         "else": has("argv", &json!({ "minItems": 1, "prefixItems": [{ "minLength": 1 }] })),
         "dependentSchemas": {
+            "input_base64": {
+                "if": has("input_base64", &json!({ "minLength": 1 })),
+                "then": { "properties": { "input": { "maxLength": 0 } } },
+            },
             "backoff_ms": { "if": has("backoff_ms", &positive), "then": repeats },
             "at_most_once": {
                 "if": has("at_most_once", &json!({ "const": true })),

@@ -35,6 +35,14 @@ pub(crate) struct Accepted {
     state: TaskState,
 }
 
+/// The response to a batch.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+pub(crate) struct AcceptedBatch {
+    /// The ids of the tasks, in the order of the request.
+    ids: Vec<i64>,
+}
+
 /// The number of changed tasks.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -107,6 +115,24 @@ pub(super) async fn submit(
     let spec: Spec = parse(&headers, &body)?;
     let has_key = !spec.key.is_empty();
     accepted(&api, api.master.submit(spec).await?, has_key).await
+}
+
+/// Submit up to 1,000 tasks, either all of them or none
+#[cfg_attr(test, utoipa::path(post, path = "/tasks/batch",
+    operation_id = "submit_batch", tag = "tasks",
+    request_body = Vec<Spec>,
+    responses(
+        (status = 202, description = "The tasks are stored.", body = AcceptedBatch),
+        (status = 409, description = "A key is repeated or belongs to another specification, or \
+            a task in `after` does not exist or did not succeed."),
+    )))]
+pub(super) async fn submit_batch(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> HandlerResult {
+    let ids = api.master.submit_batch(parse(&headers, &body)?).await?;
+    Ok((StatusCode::ACCEPTED, json_response(&AcceptedBatch { ids })).into_response())
 }
 
 /// List tasks, newest first

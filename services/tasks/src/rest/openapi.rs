@@ -27,6 +27,7 @@ const BODY_ERRORS: [(&str, &str); 2] =
     components(schemas(Problem)),
     paths(
         handlers::submit,
+        handlers::submit_batch,
         handlers::list,
         handlers::show,
         handlers::output,

@@ -33,6 +33,8 @@ pub(crate) struct Limits {
     /// The directory with a file for each secret.
     pub(crate) secrets: Option<PathBuf>,
     pub(crate) shell: String,
+    /// A container has a working directory for commands, and no real home directory.
+    pub(crate) is_in_container: bool,
     /// If there are any, only these programs run, and no shell.
     pub(crate) programs: Vec<String>,
     /// For tasks without a time limit of their own.
@@ -137,6 +139,7 @@ impl Runner {
         variables: Vec<(&str, String)>,
     ) -> anyhow::Result<(Launch, Vec<String>)> {
         let limits = &self.limits;
+        let input = spec.input_bytes().map_err(|error| anyhow!("{error}"))?;
         let arguments = if spec.argv.is_empty() {
             vec![limits.shell.clone(), "-c".into(), spec.cmd]
         } else {
@@ -160,15 +163,15 @@ impl Runner {
         let secrets = secrets.collect::<Result<Vec<_>, _>>()?;
         environment.extend(spec.secrets.into_iter().zip(secrets.clone()));
         let directory = match &*spec.directory {
-            "" => None,
-            "~" => environment.get("HOME").filter(|home| Path::new(home).is_dir()).cloned(),
+            "" if limits.is_in_container => None,
+            "" | "~" => environment.get("HOME").filter(|home| Path::new(home).is_dir()).cloned(),
             _ => Some(spec.directory),
         };
         let launch = Launch {
             arguments,
             environment,
             directory,
-            input: spec.input,
+            input,
             lease_end: 0,
             time_limit_ms: Some(spec.time_limit_ms).filter(|&ms| ms > 0).or(limits.time_limit_ms),
             grace_ms: limits.grace_ms,

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 // Tests start in the order of their names, and these take longest.
+mod batches;
 mod chaos;
 mod cluster;
 mod commands;

@@ -71,7 +71,7 @@ async fn request_from_the_original_spec_runs_a_command() {
     let retried = send(&cluster, "POST /tasks/retry", JSON, r#"{"ids":[1.0]}"#).await.json();
     assert_eq!(retried, json!({ "count": 1 }));
     let described = send(&cluster, "GET /openapi.json", "", "").await.json();
-    assert_eq!(described["paths"].as_object().unwrap().len(), 16, "{described}");
+    assert_eq!(described["paths"].as_object().unwrap().len(), 17, "{described}");
     assert_eq!(described["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 

@@ -1,11 +1,13 @@
 //! The `ensemble tasks …` commands, which the terminal, the shell and the console share.
 
 pub(crate) mod crontab;
+mod map;
 mod options;
 mod run;
 mod schedule_file;
 mod schedules;
 mod tables;
+mod wait;
 
 use std::time::Duration;
 
@@ -33,12 +35,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
     name = "tasks",
     after_help = "In a terminal:
   ensemble tasks run -- 'make -C /src test'
+  ls *.gz | ensemble tasks map -- gzip -t {}
   ensemble tasks retry --state failed --label team=web
   ensemble tasks schedule add disk-report '0 3 * * *' -- df -h"
 )]
 enum Tasks {
-    /// Run a command on a worker as if it were local, with its output, exit code and Ctrl-C
+    /// Run a command on a worker, with its output, exit code and Ctrl-C; to pipe input to it, add
+    /// `--input -`
     Run(SpecOptions),
+    /// Run a command for each line of standard input, and print the outputs in the same order
+    ///
+    /// The line replaces `{}`, or else becomes the last argument. It stays text, in a shell line
+    /// too. The exit code is 1 if any task did not succeed, and Ctrl-C cancels the rest. With
+    /// `--key`, running the same batch again only prints the first one's results.
+    Map(SpecOptions),
     /// Submit a command and print the task's id without waiting
     Submit(SpecOptions),
     /// List tasks, newest first
@@ -68,6 +78,8 @@ enum Tasks {
         #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
         attempt: u32,
     },
+    /// Wait until tasks have finished; exit with 1 unless all of them succeeded
+    Wait(FilterOptions),
     /// Cancel queued and running tasks, and lost ones whose worker may return
     Cancel(FilterOptions),
     /// Run failed and cancelled tasks again
@@ -93,8 +105,9 @@ impl Run for Tasks {
     const OVERVIEW: Option<&str> = Some("workers");
 
     fn usage(&self) -> Usage {
-        let value = matches!(self, Self::Run(_) | Self::Submit(_) | Self::Output { .. })
-            || matches!(self, Self::Schedule(command) if command.has_value());
+        let value =
+            matches!(self, Self::Run(_) | Self::Map(_) | Self::Submit(_) | Self::Output { .. })
+                || matches!(self, Self::Schedule(command) if command.has_value());
         Usage { value, ..Usage::REQUEST }
     }
 
@@ -103,7 +116,12 @@ impl Run for Tasks {
             connect(session.frontend(), addresses, session.deadline())
         })?;
         match self {
-            Self::Run(spec) => run::run(&client, spec.read(session).await?, session).await?,
+            Self::Run(spec) => {
+                let spec = spec.in_current_directory(session).read(session).await?;
+                run::run(&client, spec, session).await?;
+            }
+            Self::Map(spec) => map::run(&client, spec, session).await?,
+            Self::Wait(filter) => wait::run(&client, filter.read()?, session).await?,
             Self::Submit(spec) => {
                 match run::submit(&client, spec.read(session).await?, session).await? {
                     Some(id) => {

@@ -1,6 +1,9 @@
 //! Options that several commands share.
 
+use std::path::absolute;
+
 use anyhow::Context as _;
+use chassis::client::channel::is_loopback;
 use command::{Failure, File, Session};
 use jiff::{SignedDuration, Timestamp};
 use tasks::task::{Filter, Labels, SPEC_LIMIT, Spec, Target};
@@ -53,12 +56,13 @@ pub(super) struct SpecOptions {
     /// Set a variable to the worker's secret with this name; its value is never stored or shown
     #[arg(long, value_name = "NAME")]
     secret: Vec<String>,
-    /// The working directory on the worker
+    /// The working directory on the worker [default: for `run` and `map` on your own machine, the
+    /// current one; otherwise the home directory of the worker's user]
     #[arg(long, value_name = "DIRECTORY")]
     directory: Option<String>,
     /// A file to use as the command's standard input, or - to forward your own
     #[arg(long, value_name = "FILE")]
-    input: Option<File>,
+    pub(super) input: Option<File>,
     /// Stop the command after this time, such as 90s
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     time_limit: Option<u64>,
@@ -109,22 +113,23 @@ impl SpecOptions {
             1 => (command.remove(0), Vec::new()),
             _ => (String::new(), command),
         };
-        let input = match &self.input {
-            None => String::new(),
-            Some(file) => String::from_utf8(session.read(file, SPEC_LIMIT).await?)
-                .map_err(|_| Failure::new("the --input file must be UTF-8 text"))?,
+        let directory = match self.directory {
+            Some(named) if named != "~" && has_local_workers(session) => {
+                let path = absolute(&named).with_context(|| format!("--directory {named}"))?;
+                path.display().to_string()
+            }
+            named => named.unwrap_or_default(),
         };
         let target = match (self.all, self.on.is_empty()) {
             (true, _) => Target::All,
             (false, true) => Target::Any,
             (false, false) => Target::Labels(unique("--on", self.on)?),
         };
-        Ok(Spec {
+        let mut spec = Spec {
             cmd,
             argv,
             env: unique("--env", self.env)?,
-            directory: self.directory.unwrap_or_default(),
-            input,
+            directory,
             time_limit_ms: self.time_limit.unwrap_or_default(),
             priority: self.priority,
             labels: unique("--label", self.label)?,
@@ -138,8 +143,26 @@ impl SpecOptions {
             concurrency_key: self.concurrency_key.unwrap_or_default(),
             concurrency: self.concurrency.unwrap_or_default(),
             secrets: self.secret,
-        })
+            ..Spec::default()
+        };
+        if let Some(file) = &self.input {
+            spec.set_input(session.read(file, SPEC_LIMIT).await?);
+        }
+        Ok(spec)
     }
+
+    /// For a command that the user waits for, so that relative paths mean what they do in a shell.
+    pub(super) fn in_current_directory(self, session: &Session) -> Self {
+        let current = has_local_workers(session).then(|| ".".to_owned());
+        Self { directory: self.directory.or(current), ..self }
+    }
+}
+
+/// Whether the workers share this command's files. Others couldn't reach a master on loopback.
+fn has_local_workers(session: &Session) -> bool {
+    session.frontend().is_local()
+        && session.has_own_processes()
+        && session.nodes("task-master").iter().all(|master| is_loopback(&master.address))
 }
 
 /// The options that select tasks.

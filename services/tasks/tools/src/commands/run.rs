@@ -10,11 +10,13 @@ use tasks::task::{Event, Filter, SENT, Spec, State, Target, Task};
 use tokio::time::timeout;
 
 /// How long all masters may be unreachable while a task is followed.
-const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
+pub(super) const RECONNECT_DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// A task that has not started after this time is reported as queued.
-const QUEUED_REPORT_DELAY: Duration = Duration::from_secs(2);
+pub(super) const QUEUED_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// A submission that takes longer may have reached the REST port of a legacy master.
 const PROBE_DELAY: Duration = Duration::from_millis(300);
+/// How many characters of a command are shown.
+const COMMAND_WIDTH: usize = 1_000;
 const NO_OUTCOME: &str = "was sent, but legacy programs report neither output nor exit code";
 
 /// Submits a task and returns its id, or `None` from a legacy master, which has no ids.
@@ -141,6 +143,18 @@ pub(super) async fn print(
         session.progress(format!("task {id}: {}", task.reason)).await;
     }
     Ok(task)
+}
+
+/// Says how a task has ended, unless it has succeeded.
+pub(super) fn problem(task: &Task) -> Option<String> {
+    let Task { id, state, exit_code, reason, spec, .. } = task;
+    let cause = match exit_code {
+        _ if !reason.is_empty() => reason.clone(),
+        Some(code) => format!("exit code {code}"),
+        None => state.to_string(),
+    };
+    let command = spec.short_command(COMMAND_WIDTH);
+    (*state != State::Succeeded).then(|| format!("task {id} did not succeed ({cause}): {command}"))
 }
 
 /// The exit code of the command, as a shell would return it.
