@@ -69,16 +69,17 @@ pub(super) async fn run(
         has_begun: Mutex::new(false),
     };
     let (submitted, ranges) = mpsc::channel(RANGES_LIMIT);
-    let cancel = async {
+    let interrupted = async {
         session.interrupted().await;
-        let _no_more = batch.has_begun.lock().await;
-        let count = batch.patient.cancel(filter).await.context("cancelling the batch")?;
-        Err(Failure::new(format!("cancelled {count} tasks")).code(INTERRUPTED))
+        drop(batch.has_begun.lock().await);
     };
     let work = async { tokio::try_join!(batch.submit_lines(submitted), batch.print(ranges)) };
     tokio::select! {
         biased;
-        cancelled = cancel => return cancelled,
+        () = interrupted => {
+            let count = batch.patient.cancel(filter).await.context("cancelling the batch")?;
+            return Err(Failure::new(format!("cancelled {count} tasks")).code(INTERRUPTED));
+        }
         done = work => done?,
     };
     match batch.failures.into_inner() {
