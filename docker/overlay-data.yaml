@@ -1,6 +1,7 @@
 # Gives the overlay's workers files and operations: see services/overlay/README.md.
 #
-#   OVERLAY_DATA=./data docker compose --file compose.yaml --file docker/overlay-data.yaml up --build
+#   export OVERLAY_DATA=./data
+#   docker compose --file compose.yaml --file docker/overlay-data.yaml up --build
 
 x-worker: &worker
   # The usual image can't run a script. This one has a shell, unless you name another base.
