@@ -15,7 +15,7 @@ from support.wait import wait_until
 # The image with the programs of `cargo test`.
 PROGRAMS = "localhost/ensemble-e2e/programs:dev"
 # The systems that smoke tests start in containers.
-SMOKE_SYSTEMS = ["overlay", "raft", "chord"]
+SMOKE_SYSTEMS = ["overlay", "raft", "chord", "tasks"]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
