@@ -36,7 +36,7 @@ pub use self::output::{Failure, INTERRUPTED, Output, OutputStream, Response};
 pub use self::panel::Panel;
 pub use self::program::{Program, exit_result};
 pub use self::session::{
-    Cache, FILE_LIMIT, File, Frontend, Node, Secret, Session, has_role, is_of_system,
+    Cache, FILE_LIMIT, File, Form, Frontend, Node, Secret, Session, has_role, is_of_system,
 };
 pub use self::status::require_responses;
 pub use self::table::{Cell, Color, Table, paint, strip};

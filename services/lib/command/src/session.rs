@@ -3,7 +3,7 @@
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -13,14 +13,15 @@ use chassis::client::CallError;
 use chassis::client::channel::{Connector, describe, is_address};
 use chassis::platform::{StopSignal, StopSignals};
 use chassis::terminal::decode;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::output::{Failure, Interrupt, Output, OutputStream, Response};
 use crate::program::Program;
+use crate::table::Table;
 use crate::watch::{parse, view};
 
 /// The exit code that shells use for a program that cannot be started.
@@ -90,9 +91,9 @@ pub trait Frontend: Send + Sync + 'static {
         None
     }
 
-    /// Whether only the bytes of a process's output are used, so that it needs no text or JSON.
-    fn prints_bytes(&self) -> bool {
-        false
+    /// The form in which responses are printed. Without one, all forms are rendered.
+    fn form(&self) -> Option<Form> {
+        None
     }
 
     /// Whether more commands follow that use the same clients.
@@ -156,6 +157,15 @@ pub trait Frontend: Send + Sync + 'static {
     }
 }
 
+/// A form of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// Text or a bare value. The output of a process is printed as the bytes that it wrote.
+    Text,
+    /// JSON.
+    Json,
+}
+
 /// Clients that outlive a command, so that the next one finds an open connection.
 #[derive(Debug, Default)]
 pub struct Cache(Mutex<HashMap<TypeId, CachedClient>>);
@@ -181,6 +191,15 @@ impl File {
     /// Whether it stands for standard input.
     pub fn is_stdin(&self) -> bool {
         self.0 == "-"
+    }
+}
+
+/// Items that are converted one by one while they are serialized.
+struct Mapped<'a, T, F>(&'a [T], F);
+
+impl<T, J: Serialize, F: Fn(&T) -> J> Serialize for Mapped<'_, T, F> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(&self.1))
     }
 }
 
@@ -218,7 +237,19 @@ impl Session {
 
     /// Sends a response, as text for people and as JSON for programs. Call it repeatedly to stream.
     pub async fn respond(&self, text: impl Display + Send, json: impl Serialize + Send) {
-        self.send_response(text.to_string(), None, json).await;
+        self.send(self.render(text, None, json)).await;
+    }
+
+    /// Sends a list, and converts its items only to the form that is printed.
+    pub async fn list<T: Sync, J: Serialize>(
+        &self,
+        items: &[T],
+        table: impl Fn(&[T]) -> Table + Send,
+        json: impl Fn(&T) -> J + Send,
+    ) {
+        let text = fmt::from_fn(move |f| table(items).fmt(f));
+        let response = self.render(text, None, Mapped(items, json));
+        self.send(response).await;
     }
 
     /// Sends a response that is a value, such as that of a key. A script receives the bare value.
@@ -228,22 +259,25 @@ impl Session {
         text: impl Display + Send,
         json: impl Serialize + Send,
     ) {
-        self.send_response(text.to_string(), Some(value.into()), json).await;
+        self.send(self.render(text, Some(value.into()), json)).await;
     }
 
     /// Sends a response for programs only, before a [`Failure`] that reports the same to people.
     pub async fn data(&self, json: impl Serialize + Send) {
-        self.send_response(String::new(), Some(Vec::new()), json).await;
+        self.send(self.render("", Some(Vec::new()), json)).await;
     }
 
-    async fn send_response(&self, text: String, value: Option<Vec<u8>>, json: impl Serialize) {
-        let json = serde_json::value::to_raw_value(&json).expect("responses serialize to JSON");
-        self.send(Output::Response(Response { text, value, json, stream: None })).await;
+    fn render(&self, text: impl Display, value: Option<Vec<u8>>, json: impl Serialize) -> Output {
+        let form = self.frontend.form();
+        let text = if form == Some(Form::Json) { String::new() } else { text.to_string() };
+        let json = serde_json::value::to_raw_value(&(form != Some(Form::Text)).then_some(json));
+        let json = json.expect("responses serialize to JSON");
+        Output::Response(Response { text, value, json, stream: None })
     }
 
     /// Sends the output of a process.
     pub async fn write(&self, bytes: Vec<u8>, stream: OutputStream) {
-        let shown = if self.frontend.prints_bytes() { &[][..] } else { &bytes };
+        let shown = if self.frontend.form() == Some(Form::Text) { &[][..] } else { &bytes };
         let text = decode(&mut self.tails.lock().expect("not poisoned")[stream as usize], shown);
         let name = if stream == OutputStream::Stderr { "error" } else { "output" };
         let json = serde_json::value::to_raw_value(&json!({ name: text }));

@@ -4,6 +4,7 @@
 use std::fmt::{self, Display};
 
 pub use anstyle::AnsiColor as Color;
+use unicode_width::UnicodeWidthStr as _;
 
 /// The text in a color.
 pub fn paint(color: Color, text: impl Display) -> String {
@@ -67,8 +68,11 @@ impl Table {
 
     /// Adds a row. A line break in a cell becomes a space.
     pub fn row<const N: usize>(&mut self, cells: [Cell; N]) {
-        let one_line = |cell: Cell| Cell { text: cell.text.replace('\n', " "), ..cell };
-        self.rows.push(cells.map(one_line).into());
+        let mut cells = Vec::from(cells);
+        for cell in cells.iter_mut().filter(|cell| cell.text.contains('\n')) {
+            cell.text = cell.text.replace('\n', " ");
+        }
+        self.rows.push(cells);
     }
 
     fn fit(&self, width: usize) -> String {
@@ -85,15 +89,25 @@ impl Table {
             let is_shown = |index: &usize| !columns.contains(index) || reason == Some(*index);
             (0..row.len()).filter(is_shown).map(|index| &row[index]).collect()
         });
-        let rows: Vec<Vec<_>> = rows.collect();
-        let mut layout = comfy_table::Table::new();
-        layout.load_style(comfy_table::presets::NOTHING);
-        layout.add_rows(rows.iter().map(|row| row.iter().map(|cell| &cell.text)));
-        for column in layout.column_iter_mut() {
-            column.set_padding((0, 2));
+        let rows: Vec<Vec<&Cell>> = rows.collect();
+        let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or_default()];
+        for (column, cell) in rows.iter().flat_map(|row| row.iter().enumerate()) {
+            widths[column] = widths[column].max(cell.text.width());
         }
-        let lines = layout.lines().zip(&rows).map(|(line, row)| paint_cells(line.trim_end(), row));
-        lines.collect::<Vec<_>>().join("\n")
+        let mut text = String::new();
+        for row in rows {
+            for (cell, width) in row.iter().zip(&widths) {
+                match cell.color.filter(|_| !cell.text.is_empty()) {
+                    Some(color) => text += &paint(color, &cell.text),
+                    None => text += &cell.text,
+                }
+                text.extend(std::iter::repeat_n(' ', width + 2 - cell.text.width()));
+            }
+            text.truncate(text.trim_end_matches(' ').len());
+            text.push('\n');
+        }
+        text.pop();
+        text
     }
 }
 
@@ -101,20 +115,8 @@ impl Display for Table {
     /// Without a line break after the last row.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let width = chassis::platform::terminal_width(std::io::stdout());
-        f.write_str(&self.fit(width.unwrap_or(usize::MAX)))
+        f.write_str(&width.map_or_else(|| self.without(&[]), |width| self.fit(width)))
     }
-}
-
-/// Adds the colors of its cells to a line after the layout, which would count them as text.
-fn paint_cells(mut line: &str, cells: &[&Cell]) -> String {
-    let mut painted = String::new();
-    for Cell { text, color } in cells.iter().filter(|cell| !cell.text.is_empty()) {
-        let Some((gap, rest)) = line.split_once(text) else { break };
-        painted.push_str(gap);
-        painted.push_str(&color.map_or_else(|| text.clone(), |color| paint(color, text)));
-        line = rest;
-    }
-    painted + line
 }
 
 #[cfg(test)]

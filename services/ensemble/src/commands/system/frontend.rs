@@ -15,8 +15,8 @@ use chassis::client::channel::{Connector, is_address};
 use chassis::platform::{StopSignals, ctrl_c};
 use clap::{ArgMatches, Args};
 use command::{
-    Cache, Certs, Commands, FILE_LIMIT, Frontend, INTERRUPTED, Node, Output, OutputStream, Program,
-    Response, Usage, has_role,
+    Cache, Certs, Commands, FILE_LIMIT, Form, Frontend, INTERRUPTED, Node, Output, OutputStream,
+    Program, Response, Usage, has_role,
 };
 use tokio::task::spawn_blocking;
 use tokio_stream::StreamExt as _;
@@ -102,7 +102,7 @@ pub(crate) struct Terminal {
     /// The deadline of a request that the user has set.
     timeout: Option<Duration>,
     escaped: bool,
-    prints_bytes: bool,
+    form: Option<Form>,
     cache: Cache,
     /// Commands in the shell cannot read standard input.
     is_shell: bool,
@@ -155,7 +155,7 @@ impl Terminal {
             connector,
             timeout: options.timeout.map(Duration::from_secs_f64),
             escaped: options.escaped,
-            prints_bytes: !options.json,
+            form: Some(if options.json { Form::Json } else { Form::Text }),
             cache: Cache::default(),
             is_shell: false,
         })
@@ -168,11 +168,11 @@ impl Terminal {
         context: &Context,
     ) -> Result<Self> {
         let options = Options { timeout: Some(timeout), ..Options::default() };
-        Ok(Self { prints_bytes: false, ..Self::new(&options, system, context).await? })
+        Ok(Self { form: None, ..Self::new(&options, system, context).await? })
     }
 
     pub(super) fn in_shell(self) -> Self {
-        Self { is_shell: true, prints_bytes: false, ..self }
+        Self { is_shell: true, ..self }
     }
 
     pub(super) fn connect(&mut self, address: &str) -> Result<()> {
@@ -263,8 +263,8 @@ impl Frontend for Terminal {
         self.timeout
     }
 
-    fn prints_bytes(&self) -> bool {
-        self.prints_bytes
+    fn form(&self) -> Option<Form> {
+        self.form
     }
 
     fn is_shell(&self) -> bool {
@@ -415,9 +415,8 @@ impl Printer {
                 let json = response.json.get();
                 // A list is printed as one object per line.
                 let items = serde_json::from_str(json).unwrap_or_else(|_| vec![&*response.json]);
-                for item in items {
-                    writeln!(out, "{item}")?;
-                }
+                let lines = items.into_iter().flat_map(|item| [item.get(), "\n"]);
+                out.write_all(String::from_iter(lines).as_bytes())?;
             }
             Some(value) if self.value || response.text.is_empty() => {
                 out.write_all(value)?;

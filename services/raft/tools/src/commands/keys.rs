@@ -364,7 +364,7 @@ async fn list(
         bytes += page_bytes;
         items.append(&mut page.kvs);
         if next.is_none() || bytes >= PAGE_BYTES {
-            session.respond(table(&items), items.iter().map(to_json).collect::<Value>()).await;
+            session.list(&items, table, to_json).await;
             items = Vec::new();
             bytes = 0;
         }
