@@ -217,6 +217,8 @@ fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
         .with_context(|| format!("'{address}' is not a host and port, such as 127.0.0.1:50051"))?;
     Ok(endpoint
         .tcp_nodelay(true)
+        // The default of 16 KiB costs a fast stream four times as many system calls.
+        .max_frame_size(WINDOW / 4)
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
         .http2_keep_alive_interval(PING_INTERVAL)
