@@ -244,7 +244,9 @@ async fn execute(
                 Output::Response(response) => {
                     let value = serde_json::from_str(response.json.get()).unwrap_or_default();
                     last = quote_large_integers(value);
-                    send(json!({ "response": last, "text": strip(&response.text) })).await;
+                    // The page ends each response with a line break.
+                    let text = strip(response.text.strip_suffix('\n').unwrap_or(&response.text));
+                    send(json!({ "response": last, "text": text })).await;
                 }
                 Output::Progress(text) => send(json!({ "progress": text })).await,
                 Output::Status(_) => (),
