@@ -21,6 +21,8 @@ pub struct Membership {
     /// Removes the member with this number, whether or not its process is running. It is done when
     /// the removal is committed, and `scale` then deletes the node's data.
     pub remove: Option<for<'a> fn(&'a dyn Frontend, u32) -> Step<'a>>,
+    /// The words with which `member remove` refuses a removal that would lose the quorum.
+    pub refusal: Option<&'static str>,
 }
 
 impl Membership {
@@ -29,6 +31,7 @@ impl Membership {
         admit: |_, _| Box::pin(async { Ok(Progress::Done) }),
         drain: |_, _| Box::pin(async { Ok(Progress::Done) }),
         remove: None,
+        refusal: None,
     };
 }
 

@@ -19,6 +19,7 @@ const STATUS_DEADLINE: Duration = Duration::from_secs(1);
 pub(crate) static MEMBERSHIP: Membership = Membership {
     admit: |frontend, nodes| Box::pin(admit(frontend, nodes)),
     remove: Some(|frontend, number| Box::pin(remove(frontend, number.into()))),
+    refusal: Some("unhealthy cluster"),
     ..Membership::AUTOMATIC
 };
 

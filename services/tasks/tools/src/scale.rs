@@ -14,7 +14,7 @@ use crate::connect;
 pub(crate) static MEMBERSHIP: Membership = Membership {
     admit: |frontend, workers| Box::pin(resume(frontend, workers)),
     drain: |frontend, departure| Box::pin(drain(frontend, departure)),
-    remove: None,
+    ..Membership::AUTOMATIC
 };
 
 /// Ends the drains that an interrupted `scale` has left on these workers.

@@ -8,7 +8,7 @@ use tokenring_protocol::View;
 pub(crate) static MEMBERSHIP: Membership = Membership {
     admit: |frontend, nodes| Box::pin(confirm(frontend, nodes)),
     drain: |frontend, departure| Box::pin(wait_for_release(frontend, &departure.next)),
-    remove: None,
+    ..Membership::AUTOMATIC
 };
 
 /// Checks that each node votes, and that its ring includes no node that has stopped responding.

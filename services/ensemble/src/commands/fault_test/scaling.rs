@@ -105,11 +105,17 @@ impl Scalable for ScalableSystem {
         })
     }
 
-    fn remove_member(&self, number: u32) -> Step<'_, ()> {
+    fn remove_member(&self, number: u32) -> Step<'_, bool> {
         Box::pin(async move {
             let number = number.to_string();
             let arguments = [&self.name, "member", "remove", &number, "--timeout", REMOVAL_TIMEOUT];
-            self.run(&arguments, Duration::MAX).await.map(drop)
+            let refusal = catalog::membership(&self.name).refusal;
+            match self.run(&arguments, Duration::MAX).await {
+                Err(error) if refusal.is_some_and(|it| format!("{error:#}").contains(it)) => {
+                    Ok(false)
+                }
+                result => result.map(|_| true),
+            }
         })
     }
 

@@ -22,8 +22,6 @@ pub const EXTRA_NODES: u32 = 2;
 const SCALE_TIME: Duration = Duration::from_millis(1_500);
 /// How many operations must succeed to show that a store is serving.
 const SERVED_OPERATIONS: usize = 10;
-/// The words with which etcd's API refuses a change that would lose the quorum.
-const REFUSAL: &str = "unhealthy cluster";
 
 /// An operation on a [`Scalable`] system. Dropping it kills its command.
 pub type Step<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
@@ -43,8 +41,9 @@ pub trait Scalable: Send + Sync {
     /// original node that returns gets its original ports.
     fn scale(&self, nodes: u32, lifetime: Duration) -> Step<'_, bool>;
 
-    /// Asks the system to remove the member with this number.
-    fn remove_member(&self, number: u32) -> Step<'_, ()>;
+    /// Asks the system to remove the member with this number. Returns false if the system refuses,
+    /// because it would lose its quorum.
+    fn remove_member(&self, number: u32) -> Step<'_, bool>;
 
     /// Stops all nodes, and starts them on these ports.
     fn restart(&self, ports: Ports) -> Step<'_, ()>;
@@ -135,13 +134,13 @@ impl Nemesis<'_> {
         // The leader must have noticed the death, and the dead node may have been the leader.
         sleep(self.schedule.draw_short()).await;
         self.wait_until_served().await.context("after node 2 of 3 was killed")?;
-        let Err(error) = system.remove_member(3).await else {
+        let removal = system.remove_member(3).await;
+        if matches!(removal, Ok(true)) {
             bail!("node 3 was removed even though node 2 of 3 was dead");
-        };
+        }
         let served = self.wait_until_served().await;
         served.context("after a request to remove node 3 while node 2 of 3 was dead")?;
-        let error = format!("{error:#}");
-        Ok((!error.contains(REFUSAL)).then(|| format!("the removal was not refused: {error}")))
+        Ok(removal.err().map(|error| format!("the removal was not refused: {error:#}")))
     }
 
     /// Grows the system, and restarts it on other ports. No node has the addresses of the added
