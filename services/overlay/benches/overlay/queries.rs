@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use testing::bench::baseline;
@@ -14,6 +14,7 @@ use testing::bench::usage::peak_memory;
 use testing::cluster::Cluster;
 use testing::process::Process;
 
+use super::clients;
 use super::cluster::{overlay_node, until_complete};
 
 const WORKERS: [&str; 3] = ["C", "D", "F"];
@@ -82,7 +83,13 @@ pub(super) async fn measure(inputs: &Inputs, rounds: usize) -> anyhow::Result<Ve
     let copies = WORKERS.map(|worker| local(Path::new(READINGS), &FILTER, &data.join(worker)));
     sections.push(compare("the Python filter", "three local copies", filter(), copies, rounds)?);
     let dask = local(&inputs.python, &["-c", DASK], &data);
-    sections.push(compare("the Python filter", "Dask's bag", filter(), [dask], rounds)?);
+    sections.push(compare(
+        "the Python filter, against Dask",
+        "Dask's bag",
+        filter(),
+        [dask],
+        rounds,
+    )?);
 
     let addresses = free_addresses::<3>().map(|address| address.to_string());
     let mut relays = Vec::new();
@@ -99,6 +106,18 @@ pub(super) async fn measure(inputs: &Inputs, rounds: usize) -> anyhow::Result<Ve
     let peak = peaks.collect::<anyhow::Result<Vec<_>>>()?.into_iter().fold(0.0, f64::max);
     stream.add(Figure::new("largest process: peak memory", "MiB", peak));
     sections.push(stream);
+
+    let mut endless =
+        ours(&["sh", "-c", r#"while cat "$0"; do :; done"#, &lines.to_string_lossy()]);
+    let mut endless = endless.stdout(Stdio::null()).spawn()?;
+    let channels = clients::connect(nodes.address('A')).await?;
+    let tally = clients::send(&channels, 1, Duration::from_secs(5)).await;
+    endless.kill().and_then(|()| endless.wait())?;
+    let tally = tally?;
+    let mut beside = Section::new("one client's requests beside an endless result", "");
+    beside.add(Figure::new("p99", "ms", tally.latency_ms([0.99])[0]));
+    tally.problems().into_iter().for_each(|problems| beside.note(problems));
+    sections.push(beside);
     Ok(sections)
 }
 
