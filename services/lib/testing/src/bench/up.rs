@@ -2,6 +2,7 @@
 //! fault injection enabled.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -61,7 +62,13 @@ impl Up {
     }
 
     fn command(&self) -> Command {
-        let mut command = guarded_command(&self.program);
+        self.beside(&self.program)
+    }
+
+    /// Returns a command that runs in the cluster's directory, with its variables.
+    pub fn beside(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = guarded_command(program);
+        command.envs(&self.variables);
         command.current_dir(&self.directory).env("ENSEMBLE_HOME", self.directory.path());
         command.env("TASKS_TOKEN", &self.token);
         command
