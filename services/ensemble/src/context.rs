@@ -12,7 +12,8 @@ use command::is_of_system;
 use crate::cluster::targets::ALL;
 use crate::compose::dotenv;
 use crate::compose::topology::Topology;
-use crate::supervisor::state::{self, Files, StateDirectory, SystemConfig};
+use crate::supervisor::directory::{self, StateDirectory};
+use crate::supervisor::state::{Files, SystemConfig};
 use crate::terminal::notify;
 use crate::terminal::palette::Palette;
 
@@ -48,7 +49,7 @@ impl Context {
     pub(crate) fn new(options: ClusterOptions, is_for_cluster: bool) -> Result<Self> {
         let mut environment = Environment::of_process();
         if let Some(name) = options.cluster_name {
-            environment.set(state::NAME, name);
+            environment.set(directory::NAME, name);
         }
         let mut files = Files {
             compose: options.compose_file.map(absolute).transpose().context("--file")?,

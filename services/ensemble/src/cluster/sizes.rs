@@ -9,7 +9,8 @@ use crate::compose::plan::Plan;
 use crate::compose::roles::system_of;
 use crate::compose::sizes::{Resize, Scaling, Size, Sizes};
 use crate::compose::topology::Topology;
-use crate::supervisor::state::{State, StateDirectory, has_files};
+use crate::supervisor::directory::{StateDirectory, has_files};
+use crate::supervisor::state::State;
 use crate::terminal::notify;
 
 /// Returns the sizes of the systems that `names` select. `requested` is the user's `--nodes`.

@@ -11,7 +11,8 @@ use super::sizes;
 use crate::compose::plan::{TEXTBOOK, Unit};
 use crate::compose::sizes::Scaling;
 use crate::context::Context;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::directory::StateDirectory;
+use crate::supervisor::state::State;
 
 /// Returns a context that passes the variable to the roles if the option is given.
 pub(crate) fn select(context: &Context, is_textbook: bool) -> Context {

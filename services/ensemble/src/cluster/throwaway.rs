@@ -19,9 +19,10 @@ use crate::compose::topology::{Selection, Topology};
 use crate::context::Context;
 use crate::supervisor::child::Launcher;
 use crate::supervisor::control::{self, Request};
+use crate::supervisor::directory::StateDirectory;
 use crate::supervisor::ports::Claims;
+use crate::supervisor::state::Files;
 use crate::supervisor::state::State;
-use crate::supervisor::state::{Files, StateDirectory};
 use crate::supervisor::{Supervisor, preflight};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

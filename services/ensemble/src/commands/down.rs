@@ -17,7 +17,7 @@ use crate::cluster::targets::ALL;
 use crate::compose::roles::{system_of, systems};
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::directory::StateDirectory;
 use crate::terminal::time::short;
 use crate::terminal::wrap::print_line;
 

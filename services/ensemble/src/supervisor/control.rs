@@ -22,7 +22,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::compose::plan::{Ports, Unit};
-use crate::supervisor::state::{State, StateDirectory, SystemConfig};
+use crate::supervisor::directory::StateDirectory;
+use crate::supervisor::state::{State, SystemConfig};
 
 /// In bytes. Enough for hundreds of services, each with a `--config` file that lists them all.
 const REQUEST_LIMIT: u64 = 32 << 20;

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::sizes::Scaling;
 use crate::compose::topology::Topology;
-use crate::supervisor::state::{ServiceState, StateDirectory, has_files};
+use crate::supervisor::directory::{StateDirectory, has_files};
+use crate::supervisor::state::ServiceState;
 use crate::terminal::notify;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use command::{Color, Commands, Examples, Table, paint};
 
-use crate::supervisor::state::{ServiceState, State, StateDirectory};
+use crate::supervisor::directory::StateDirectory;
+use crate::supervisor::state::{ServiceState, State};
 use crate::terminal::time::short;
 
 /// Warns users against benchmarking the debug build that `cargo run` produces.

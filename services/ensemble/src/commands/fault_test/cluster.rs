@@ -20,7 +20,7 @@ use crate::compose::plan::Unit;
 use crate::context::Context;
 use crate::supervisor::child::role_command;
 use crate::supervisor::control::{self, Request};
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::directory::StateDirectory;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keeps the supervisor from restarting a killed process before it is told to leave it stopped.

@@ -10,7 +10,7 @@ use fault_test::{History, TestRun};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::supervisor::state::StateDirectory;
+use crate::supervisor::directory::StateDirectory;
 
 const REPORT: &str = "report.html";
 const HISTORY: &str = "history.jsonl";

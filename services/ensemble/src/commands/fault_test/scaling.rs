@@ -16,8 +16,9 @@ use crate::cluster::throwaway::{plan_system, stop_services};
 use crate::compose::sizes::{Scaling, Size};
 use crate::context::Context;
 use crate::supervisor::control::{self, Request};
+use crate::supervisor::directory::StateDirectory;
 use crate::supervisor::ports::Claims;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::state::State;
 
 /// How long each step of `ensemble scale` may take, in seconds.
 const SCALE_TIMEOUT: &str = "120";

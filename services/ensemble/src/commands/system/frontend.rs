@@ -23,7 +23,8 @@ use tokio_stream::StreamExt as _;
 
 use crate::cluster::{by_hand, containers};
 use crate::context::Context;
-use crate::supervisor::state::{State, StateDirectory};
+use crate::supervisor::directory::StateDirectory;
+use crate::supervisor::state::State;
 use crate::supervisor::stop_signals;
 use crate::terminal::notify;
 use crate::terminal::palette::Palette;

@@ -8,8 +8,8 @@ use std::fs::{self, File};
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::supervisor::directory::{LOCK_FILE, PID_FILE, StateDirectory};
 use crate::supervisor::preflight;
-use crate::supervisor::state::{LOCK_FILE, PID_FILE, StateDirectory};
 use crate::terminal::notify;
 
 const MARKER: &str = "temporary";

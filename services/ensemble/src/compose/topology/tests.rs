@@ -1,10 +1,12 @@
 //! Tests the plans for the repository's Compose files and for invalid files.
 
+use std::path::absolute;
 use std::sync::LazyLock;
 
 use super::*;
 use crate::compose::file::Restart;
 use crate::compose::interpolate::VariableUse;
+use crate::compose::plan::{MountedPath, Plan, Unit};
 use crate::compose::settings::Conflict;
 
 fn environment(pairs: &[(&str, &str)]) -> Environment {
