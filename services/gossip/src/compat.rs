@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail};
 use chassis::peers::{Peer, check_members, parse_nodes};
-use chassis::process::compat::{Prompt, find_machine};
+use prompt::{Prompt, find_machine};
 use protocol::NodeId;
 
 pub(crate) const FILE: &str = "machines.txt";

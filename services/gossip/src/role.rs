@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::peers::{Hooks, Identity, Peer, Peers, Uniqueness, id_from_name, parse_nodes};
-use chassis::process::compat::{Prompt, Words, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
 use gossip_protocol::{Config, Gossip, MemberId, State, Variant, Variation, View};
+use prompt::{Prompt, Words, find_machine, print};
 use protocol::NodeId;
 
 use crate::compat;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chassis::peers::{Peer, Peers};
-use chassis::process::compat::{Prompt, Words, print};
 use chassis::status::{exhausted, invalid};
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, excerpt,
@@ -17,6 +16,7 @@ use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, State,
     TEXT_LIMIT,
 };
+use prompt::{Prompt, Words, print};
 use proto::ensemble::gossip::v1 as pb;
 use proto::ensemble::gossip::v1::gossip_service_server::{GossipService, GossipServiceServer};
 use protocol::{Input, NodeId, RequestId};

@@ -6,9 +6,9 @@ use anyhow::{Context as _, bail, ensure};
 use chassis::client::AnyNode;
 use chassis::client::channel::check_address;
 use chassis::peers::{Identity, Peer, Peers, Uniqueness, check_members, id_from_name};
-use chassis::process::compat::{Prompt, Words, print};
 use chassis::{Chassis, Inbox, Role, Services, Settings as _, drive};
 use multicast_protocol::{Config, Layers, MAX_MEMBERS, Multicast, Textbook};
+use prompt::{Prompt, Words, print};
 
 use crate::client::{Author, Client};
 use crate::service::{LinkHooks, Service, parse_members};

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::peers::{Hooks, Peer, Peers, id_from_name, parse_nodes, rejection};
-use chassis::process::compat::print;
 use chassis::status::{exhausted, invalid};
 use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, InjectedFaults, Services, Shutdown, advice,
@@ -17,6 +16,7 @@ use multicast_protocol::{
     Batch, Clock, History, MAX_POST_BYTES, Message, Multicast, Notification, Phase, Post, PostId,
     Request, Timestamp,
 };
+use prompt::print;
 use proto::ensemble::multicast::v1 as pb;
 use proto::ensemble::multicast::v1::get_status_response::Phase as PbPhase;
 use proto::ensemble::multicast::v1::multicast_service_server::{

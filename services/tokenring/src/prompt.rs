@@ -1,7 +1,7 @@
 //! The `start`, `lock` and `unlock` commands that a node reads from its terminal, as in the
 //! original spec (`docs/origin.md`).
 
-use chassis::process::compat::{Prompt, print};
+use prompt::{Prompt, print};
 
 use crate::client::{Client, LockOptions};
 

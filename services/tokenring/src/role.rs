@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::peers::{Identity, Peer, Peers, Uniqueness};
-use chassis::process::compat::{Prompt, find_machine, print};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
+use ::prompt::{Prompt, find_machine, print};
 use tokenring_protocol::{Config, Member, TokenRing};
 
 use crate::client::Client;

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use chassis::peers::{Peer, Peers};
-use chassis::process::compat::print;
 use chassis::status::{exhausted, invalid, status_with_reason};
 use chassis::{
     EffectHandler, Events, HopSpans, Inbox, PendingRequests, Services, Shutdown, advice,
     log_limited, time_left,
 };
+use prompt::print;
 use proto::ensemble::tokenring::v1 as pb;
 use proto::ensemble::tokenring::v1::lock_service_server::{LockService, LockServiceServer};
 use protocol::{NodeId, RequestId};

@@ -1,5 +1,5 @@
-//! The interface that the original specs (`docs/origin.md`) define for the token ring, gossip and
-//! multicast: named machines, prompts in the terminal, and a generator of random words.
+//! What a role needs to be started by hand, as the labs describe it (`docs/origin.md`): named
+//! machines, prompts in the terminal, and a generator of random words.
 
 use std::fmt::Display;
 use std::io::{self, BufRead as _, Write as _};
@@ -7,14 +7,11 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Context as _, bail, ensure};
+use chassis::peers::Peer;
+use chassis::{Chassis, Shutdown, terminal};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
-
-use crate::base::shutdown::Shutdown;
-use crate::base::terminal;
-use crate::context::Chassis;
-use crate::peers::Peer;
 
 const WORDS_FILE: &str = "words.txt";
 const DEFAULT_WORDS: &str = "apple bridge cloud drum eagle forest glass honey";
@@ -131,7 +128,7 @@ impl Words {
         let words = text.split_whitespace().skip_while(|word| word.parse::<u64>().is_ok());
         let words = words.map(str::to_owned).collect::<Vec<_>>();
         ensure!(!words.is_empty(), "{WORDS_FILE} contains no words; write one on each line");
-        Ok(Self { words, mean, random: StdRng::seed_from_u64(crate::base::random::seed()) })
+        Ok(Self { words, mean, random: StdRng::seed_from_u64(chassis::seed()) })
     }
 
     /// Waits for a random time, and returns a random word.
