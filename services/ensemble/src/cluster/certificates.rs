@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chassis::platform::{OpenOptionsExt as _, open_directory, replace_file};
+use chassis::disk::sync_directory;
+use chassis::platform::{OpenOptionsExt as _, replace_file};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
@@ -213,9 +214,7 @@ impl StagedFiles {
         }
         let directories: BTreeSet<_> = self.0.iter().filter_map(|path| path.parent()).collect();
         for path in directories {
-            open_directory(path)
-                .and_then(|directory| directory.sync_all())
-                .with_context(|| failed(path))?;
+            sync_directory(path).with_context(|| failed(path))?;
         }
         Ok(())
     }

@@ -129,7 +129,10 @@ impl Directory {
 
     /// Opens a directory that exists.
     pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { path: path.to_owned(), file: open_directory(path)? })
+        Ok(Self {
+            path: path.to_owned(),
+            file: open_directory(path).map_err(failed("open", path))?,
+        })
     }
 
     /// Renames a file in this directory, and replaces any file with the new name.
@@ -146,9 +149,25 @@ impl Directory {
         platform::replace_file(&self.path.join(from), &path)
     }
 
-    /// Blocks until the list of files is on disk.
+    /// Blocks until the list of files is on disk, if the file system can do that at all. The shared
+    /// folders of virtual machines can't, and PostgreSQL and SQLite accept that too.
     pub fn sync(&self) -> io::Result<()> {
-        sync(|| self.file.sync_all(), |undo| undo.is_rename_in(&self.path))
+        match sync(|| self.file.sync_all(), |undo| undo.is_rename_in(&self.path)) {
+            Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+            synced => synced.map_err(failed("sync the directory", &self.path)),
+        }
+    }
+}
+
+/// Makes the names in a directory durable, as [`Directory::sync`] does.
+pub fn sync_directory(path: &Path) -> io::Result<()> {
+    Directory::open(path)?.sync()
+}
+
+/// Adds the operation and its file to an error from the operating system.
+pub(crate) fn failed(operation: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| {
+        io::Error::new(error.kind(), format!("cannot {operation} {}: {error}", path.display()))
     }
 }
 

@@ -15,7 +15,7 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf, absolute};
 
-use crate::base::disk::Directory;
+use crate::base::disk::{Directory, failed};
 use crate::base::platform::{Control, DirBuilderExt as _, control};
 use crate::base::settings::Environment;
 
@@ -72,7 +72,7 @@ fn create_durably(
     let is_missing = |ancestor: &&Path| !Path::new(".").join(ancestor).exists();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     reserve()?;
-    DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    DirBuilder::new().recursive(true).mode(mode).create(path).map_err(failed("create", path))?;
     for directory in missing {
         match Directory::open(&directory.join("..")) {
             // This user may write to the parent, but not read it.

@@ -8,7 +8,7 @@ use std::mem;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use chassis::platform::open_directory;
+use chassis::disk::sync_directory;
 use prost::Message as _;
 use proto::ensemble::raft::v1::BackupChunk;
 use raft::bolt::{BackupReader, check_key};
@@ -52,9 +52,12 @@ impl Writer {
     /// Verifies the file and makes it durable, and only then gives it its name.
     pub(super) fn finish(self) -> Result<Summary> {
         let summary = Reader::verify(self.file.reopen()?)?.summary;
-        self.file.as_file().sync_all()?;
-        self.file.persist(&self.path).map_err(|failure| failure.error)?;
-        open_directory(self.path.parent().expect("it was checked"))?.sync_all()?;
+        self.file.as_file().sync_all().context("syncing the file")?;
+        self.file
+            .persist(&self.path)
+            .map_err(|failure| failure.error)
+            .context("renaming the file")?;
+        sync_directory(self.path.parent().expect("it was checked"))?;
         Ok(summary)
     }
 }
