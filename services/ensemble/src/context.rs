@@ -1,6 +1,5 @@
 //! What every command starts from: the cluster that the user selected, and the environment.
 
-use std::fs;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,9 +15,6 @@ use crate::supervisor::directory::{self, StateDirectory};
 use crate::supervisor::state::{Files, SystemConfig};
 use crate::terminal::notify;
 use crate::terminal::palette::Palette;
-
-/// The maximum size of a `--config` file, in bytes.
-const CONFIG_LIMIT: u64 = 1 << 20;
 
 // Not a doc comment, which clap would show as the help.
 // The options that select a cluster and its files. They may also follow a command.
@@ -165,20 +161,19 @@ impl Context {
 }
 
 fn read_config(file: &Path) -> Result<String> {
-    let metadata = fs::metadata(file)?;
     // With --detach, the supervisor reads the file too, and would find a pipe empty.
     ensure!(
-        metadata.is_file() && metadata.len() <= CONFIG_LIMIT,
-        "--config needs a regular file of at most {} MiB",
-        CONFIG_LIMIT >> 20
+        file.is_file() || !file.exists(),
+        "--config needs a regular file, but got {}",
+        file.display()
     );
-    Ok(fs::read_to_string(file)?)
+    Ok(input::read_file(file)?)
 }
 
 /// Adds the variables in a file that are not set yet.
 fn read_variables(file: &Path, environment: &mut Environment) -> Result<()> {
     let name = file.display();
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+    let text = input::read_file(file)?;
     let variables = dotenv::parse(&text, |name| environment.get(name).map(str::to_owned));
     for (variable, value) in variables.with_context(|| name.to_string())? {
         if environment.get(&variable).is_none() && !value.is_empty() {

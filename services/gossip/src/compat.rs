@@ -2,9 +2,8 @@
 //! and the node prompts for its own name and for the machines to join.
 
 use std::collections::BTreeSet;
-use std::{fs, io};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use chassis::peers::{Peer, check_members, parse_nodes};
 use prompt::{Prompt, find_machine};
 use protocol::NodeId;
@@ -13,11 +12,7 @@ pub(crate) const FILE: &str = "machines.txt";
 
 /// Returns the machines, or `None` if there is no such file.
 pub(crate) fn read() -> anyhow::Result<Option<Vec<Peer>>> {
-    let text = match fs::read_to_string(FILE) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => bail!("cannot read {FILE}: {error}; fix or remove the file"),
-    };
+    let Some(text) = input::read_optional_file(FILE)? else { return Ok(None) };
     let mut machines = parse_nodes(&text).context(FILE)?;
     check_members(&machines, usize::MAX).context(FILE)?;
     number_by_name(&mut machines);

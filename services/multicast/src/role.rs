@@ -79,7 +79,7 @@ fn check_settings(settings: &Settings) -> anyhow::Result<(Peer, Vec<Peer>)> {
         (Some(nodes), None) => (nodes.clone(), "MULTICAST_NODES"),
         (None, file) => {
             let file = file.as_deref().unwrap_or("peers.json");
-            let text = std::fs::read_to_string(file).with_context(|| {
+            let text = input::read_optional_file(file)?.with_context(|| {
                 format!("cannot read {file}; create it, or list the nodes in MULTICAST_NODES")
             })?;
             (text, file)

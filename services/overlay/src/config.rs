@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Formatter};
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -142,8 +141,7 @@ impl Config {
     /// The file cannot be read, or is invalid.
     pub fn read(path: Option<&Path>) -> anyhow::Result<Self> {
         let Some(path) = path else { return Self::parse(TWO_HOSTS) };
-        let parsed = fs::read_to_string(path).map_err(anyhow::Error::from);
-        parsed.and_then(|text| Self::parse(&text)).with_context(|| path.display().to_string())
+        Self::parse(&input::read_file(path)?).with_context(|| path.display().to_string())
     }
 
     /// Reads the value of `OVERLAY_CONFIG`, which is either a path or the file's content.
@@ -153,8 +151,9 @@ impl Config {
     /// The file cannot be read, or is invalid.
     pub fn of_setting(value: Option<&str>) -> anyhow::Result<Self> {
         match value {
-            Some(text) if text.trim_start_matches('\u{feff}').trim_start().starts_with('{') => {
-                Self::parse(text)
+            // A mount or a ConfigMap has copied a file into the variable.
+            Some(text) if text.contains('{') && text.contains('"') => {
+                Self::parse(&input::read(text.as_bytes(), input::LIMIT)?)
             }
             path => Self::read(path.map(Path::new)),
         }
@@ -166,8 +165,6 @@ impl Config {
     ///
     /// The text is invalid.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
-        // Windows PowerShell begins a UTF-8 file with a byte order mark.
-        let text = text.trim_start_matches('\u{feff}');
         let warnings = unknown_keys(&serde_json::from_str(text)?);
         // A key that is missing has probably been misspelled.
         let explain =
@@ -251,7 +248,7 @@ mod tests {
 
     #[test]
     fn byte_order_mark_is_ignored() {
-        Config::parse(&format!("\u{feff}{TWO_HOSTS}")).unwrap();
+        Config::of_setting(Some(&format!("\u{feff}{TWO_HOSTS}"))).unwrap();
     }
 
     #[test]

@@ -34,9 +34,9 @@ pub(crate) fn from_files(
     certificate: &str,
     key: &str,
 ) -> anyhow::Result<(Arc<ServerConfig>, String)> {
-    let pem = std::fs::read_to_string(certificate)?;
+    let pem = input::read_file(certificate)?;
     let chain = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>()?;
-    let key = PrivateKeyDer::from_pem_file(key)?;
+    let key = PrivateKeyDer::from_pem_slice(input::read_file(key)?.as_bytes())?;
     let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key)?;
     // Only the first certificate is published, because the file may contain the key too.
     const END: &str = "-----END CERTIFICATE-----";

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use chassis::peers::{Peer, check_members, parse_nodes};
 use protocol::NodeId;
 use raft_protocol::{Configuration, MEMBERS_LIMIT, Member, MemberRole};
-
-const FILE_LIMIT: u64 = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members(pub(crate) BTreeMap<NodeId, String>);
@@ -17,19 +15,14 @@ pub(crate) struct Members(pub(crate) BTreeMap<NodeId, String>);
 impl Members {
     /// Reads a file with a line `id address port` for each member.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let file = path.display();
-        let length = std::fs::metadata(path).with_context(|| format!("{file}"))?.len();
-        ensure!(length <= FILE_LIMIT, "{file} is too large to be a member list ({length} bytes)");
-        let text = std::fs::read_to_string(path).with_context(|| format!("{file}"))?;
-        Self::parse_file(&text).with_context(|| format!("{file}"))
+        Self::parse_file(&input::read_file(path)?).with_context(|| path.display().to_string())
     }
 
     fn parse_file(text: &str) -> anyhow::Result<Self> {
         let mut nodes = Vec::new();
-        for (number, line) in (1..).zip(text.lines()) {
+        for (number, line) in input::lines(text) {
             let line = line.split('#').next().unwrap_or_default();
             let entry = match line.split_whitespace().collect::<Vec<_>>()[..] {
-                [] => continue,
                 [id, host, port] if host.contains(':') && !host.starts_with('[') => {
                     format!("{id}=[{host}]:{port}")
                 }

@@ -128,10 +128,13 @@ impl Identity {
             }
             (Some(members), None) => Members::new(members).context("RAFT_MEMBERS")?,
             (None, Some(path)) => Members::read(Path::new(path)).context("RAFT_CONFIG")?,
-            (None, None) => Members::read(Path::new(CONFIG_FILE)).context(
+            (None, None) if Path::new(CONFIG_FILE).exists() => {
+                Members::read(Path::new(CONFIG_FILE))?
+            }
+            (None, None) => anyhow::bail!(
                 "no members are configured; set RAFT_MEMBERS=1=host:port,2=host:port,… or \
-                 RAFT_CONFIG=FILE, or create config.conf",
-            )?,
+                 RAFT_CONFIG=FILE, or create config.conf"
+            ),
         };
         let address = match (initial_members.0.get(&me), &settings.address) {
             (Some(address), _) | (None, Some(address)) => address.clone(),

@@ -4,7 +4,6 @@
 //! can have separate, limited tokens.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -54,7 +53,7 @@ impl TokenSource {
             Self::File(file) => file,
         };
         let setting = format!("the token file {}", file.display());
-        let text = fs::read_to_string(file)
+        let text = input::read_optional_file(file)?
             .with_context(|| format!("cannot read {setting}, which a master creates at startup"))?;
         ensure!(!text.trim().is_empty(), "{setting} is empty; write a token into it, or delete it");
         Ok(Some(text.trim().to_owned()))
@@ -256,7 +255,7 @@ mod tests {
         let token = source.read_or_generate().unwrap().unwrap();
         generate(&file).unwrap();
         assert_eq!((token.len(), source.read().unwrap()), (32, Some(token)));
-        fs::write(&file, "\n").unwrap();
+        std::fs::write(&file, "\n").unwrap();
         source.read_or_generate().unwrap_err();
     }
 }

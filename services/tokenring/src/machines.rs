@@ -1,7 +1,5 @@
 //! Reads the machines file, which lists the initial members' names and addresses in ring order.
 
-use std::fs;
-
 use anyhow::Context as _;
 use chassis::client::channel::check_address;
 use chassis::peers::{Peer, check_members, id_from_name, parse_nodes};
@@ -17,7 +15,7 @@ pub(crate) fn is_file(machines: &str) -> bool {
 /// first machine is node 1.
 pub(crate) fn read(machines: &str) -> anyhow::Result<Vec<Peer>> {
     let text = if is_file(machines) {
-        fs::read_to_string(machines).with_context(|| {
+        input::read_optional_file(machines)?.with_context(|| {
             format!(
                 "cannot read {machines}; create a file such as {{\"l1\": \"host:port\"}}, or set \
                  TOKENRING_MACHINES"
@@ -51,7 +49,7 @@ mod tests {
     #[test]
     fn file_and_list_describe_the_same_ring() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, r#"{"l2": "10.0.0.2:1", "l1": "10.0.0.1:1"}"#).unwrap();
+        std::fs::write(&file, r#"{"l2": "10.0.0.2:1", "l1": "10.0.0.1:1"}"#).unwrap();
         let ring = read(file.path().to_str().unwrap()).unwrap();
         assert_eq!(ring, read("l2=10.0.0.2:1, l1=10.0.0.1:1").unwrap());
         assert_eq!(

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ::prompt::{Prompt, find_machine, print};
 use anyhow::{Context as _, bail, ensure};
 use chassis::peers::{Identity, Peer, Peers, Uniqueness};
 use chassis::{Chassis, Environment, Inbox, Role, Services, Settings as _, drive};
-use ::prompt::{Prompt, find_machine, print};
 use tokenring_protocol::{Config, Member, TokenRing};
 
 use crate::client::Client;

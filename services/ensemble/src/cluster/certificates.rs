@@ -111,10 +111,7 @@ impl Authority {
     }
 
     pub(crate) fn read(out: &Path) -> Result<Self> {
-        let read = |name: &str| {
-            let path = out.join(name);
-            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
-        };
+        let read = |name: &str| input::read_file(out.join(name));
         let pem = read("ca.crt")?;
         let key = read("ca.key")?;
         let key = KeyPair::from_pem(&key).with_context(|| format!("{}/ca.key", out.display()))?;

@@ -1,7 +1,5 @@
 //! Turns a topology into a plan with this machine's ports and the user's settings.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Result;
@@ -13,9 +11,6 @@ use crate::compose::topology::{Selection, Topology};
 use crate::context::Context;
 use crate::supervisor::ports::Assignment;
 use crate::terminal::notify;
-
-/// How many bytes of an ignored `.env` file are searched for settings.
-const DOTENV_LIMIT: u64 = 1 << 20;
 
 /// Returns the plan with the user's settings, on the ports that `assign` chooses.
 pub(crate) async fn plan(
@@ -65,17 +60,11 @@ pub(crate) async fn plan_on_ports(
 /// read them. We never load it implicitly, since it may belong to another project or user.
 pub(crate) fn warn_about_dotenv(topology: &Topology, context: &Context) {
     let path = Path::new(".env");
-    let mut bytes = Vec::new();
-    if context.files.variables.is_some()
-        || !path.is_file()
-        || File::open(path)
-            .and_then(|file| file.take(DOTENV_LIMIT).read_to_end(&mut bytes))
-            .is_err()
-    {
+    if context.files.variables.is_some() || !path.is_file() {
         return;
     }
-    let text = String::from_utf8_lossy(&bytes);
-    let names = text.lines().filter_map(|line| Some(line.split_once('=')?.0));
+    let text = input::read_file(path).unwrap_or_default();
+    let names = input::lines(&text).filter_map(|(_, line)| Some(line.split_once('=')?.0));
     let names = names.map(|name| name.trim().trim_start_matches("export "));
     let settings = topology.settings();
     let is_unread = |name: &&str| settings.is_ours(name) && context.environment.get(name).is_none();

@@ -15,11 +15,7 @@ pub(crate) fn parse(
     outer: impl Fn(&str) -> Option<String>,
 ) -> Result<BTreeMap<String, String>> {
     let mut variables = BTreeMap::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
+    for (number, line) in input::lines(text) {
         let lookup = |name: &str| outer(name).or_else(|| variables.get(name).cloned());
         let (name, value) = assignment(line, &lookup).with_context(|| format!("line {number}"))?;
         variables.insert(name, value);
@@ -83,7 +79,7 @@ mod tests {
 
     #[test]
     fn lines_are_parsed_like_docker_compose() {
-        let text = "\u{feff}# comment\n\nCOMPOSE_PROFILES=overlay\nexport A = 1 # one\nB='${A} $'\n\
+        let text = "# comment\n\nCOMPOSE_PROFILES=overlay\nexport A = 1 # one\nB='${A} $'\n\
                     C=\"x\\t${A}\\$ \\\"y\\\"\" # z\nD=${A}${OUT:-no}${NONE:-none}\nE=\nF=a#b\r\n";
         let outer = |name: &str| (name == "OUT").then(|| "outer".to_owned());
         let variables = parse(text, outer).expect("well formed");

@@ -68,11 +68,15 @@ impl Topology {
             return Self::of_document(EMBEDDED_NAME, document.into(), cluster, caller);
         };
         let name = file.display().to_string();
-        let text = fs::read_to_string(file).with_context(|| format!("cannot read {name}"))?;
+        let text = input::read_file(file)?;
         let directory = file.parent().unwrap_or(file).to_owned();
         let own = format!("./{}", file.file_name().unwrap_or_default().display());
         let read = |path: &str| {
-            if path == own { Ok(text.clone()) } else { fs::read_to_string(directory.join(path)) }
+            if path == own {
+                Ok(text.clone())
+            } else {
+                input::read(fs::File::open(directory.join(path))?, input::LIMIT)
+            }
         };
         let document = Loader::new(&read).load(&own).with_context(|| name.clone())?;
         Ok(Self { directory, ..Self::of_document(&name, document.into(), cluster, caller)? })

@@ -1,6 +1,6 @@
 //! Reads lines from standard input, with line editing and history if it is a terminal.
 
-use std::io::{self, IsTerminal as _};
+use std::io::{self, BufRead as _, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -44,7 +44,9 @@ impl LineReader {
             if io::stdin().is_terminal() {
                 eprint!("{prompt}> ");
             }
-            return spawn_blocking(|| io::stdin().lines().next().transpose()).await?;
+            let line = spawn_blocking(|| (&mut *input::stdin()).lines().next().transpose()).await?;
+            return line
+                .map_err(|error| io::Error::other(format!("cannot read the input: {error}")));
         };
         let prompt = format!("{prompt}> ");
         let file = self.history_file.clone();

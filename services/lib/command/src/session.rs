@@ -511,16 +511,21 @@ impl Session {
         let label = name.display().to_string();
         // On a blocking thread, so that Ctrl-C still works.
         let read = tokio::task::spawn_blocking(move || frontend.read(&name)).await?;
-        let content = read.map_err(|error| Failure::new(format!("{label}: {error}")))?;
+        let content =
+            read.map_err(|error| Failure::new(format!("cannot read {label}: {error}")))?;
         let limit = limit.min(FILE_LIMIT);
         if limit < content.len() {
-            let kib = limit as f64 / 1024.0;
-            let size =
-                if kib < 1024.0 { format!("{kib} KiB") } else { format!("{} MiB", kib / 1024.0) };
+            let size = input::size(limit as u64);
             let name = if label == "-" { "the input" } else { &label };
             return Err(Failure::new(format!("{name} is larger than the limit of {size}")));
         }
         Ok(content)
+    }
+
+    /// The content of a file argument that is text.
+    pub async fn read_text<const S: bool>(&self, file: &File<S>) -> Result<String, Failure> {
+        let text = input::read(self.read(file, FILE_LIMIT).await?.as_slice(), u64::MAX);
+        text.map_err(|error| Failure::new(format!("cannot read {}: {error}", file.0.display())))
     }
 
     /// The next part of what the user types. Empty at the end. Part of the input is lost if the

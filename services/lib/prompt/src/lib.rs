@@ -3,10 +3,10 @@
 
 use std::fmt::Display;
 use std::io::{self, BufRead as _, Write as _};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use chassis::peers::Peer;
 use chassis::{Chassis, Shutdown, terminal};
 use rand::rngs::StdRng;
@@ -59,7 +59,8 @@ impl Prompt {
         // This is a thread because a task that reads would block the runtime's shutdown.
         thread::spawn(move || {
             // A line that is not UTF-8 must not end the input.
-            let mut lines = io::stdin().lock().split(b'\n').map_while(Result::ok);
+            let stdin = &mut *input::stdin();
+            let mut lines = stdin.split(b'\n').map_while(Result::ok);
             lines.try_for_each(|line| sender.blocking_send(String::from_utf8_lossy(&line).into()))
         });
         let is_interactive = terminal::reserve_input_line();
@@ -119,13 +120,10 @@ impl Words {
     ///
     /// The file cannot be read, or has no word.
     pub fn new(mean: Duration) -> anyhow::Result<Self> {
-        let text = match fs::read_to_string(WORDS_FILE) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => DEFAULT_WORDS.to_owned(),
-            Err(error) => bail!("cannot read {WORDS_FILE}: {error}; fix or remove the file"),
-        };
+        let text = input::read_optional_file(WORDS_FILE)?.unwrap_or_else(|| DEFAULT_WORDS.into());
+        let words = input::lines(&text).flat_map(|(_, line)| line.split_whitespace());
         // The legacy file begins with the number of words.
-        let words = text.split_whitespace().skip_while(|word| word.parse::<u64>().is_ok());
+        let words = words.skip_while(|word| word.parse::<u64>().is_ok());
         let words = words.map(str::to_owned).collect::<Vec<_>>();
         ensure!(!words.is_empty(), "{WORDS_FILE} contains no words; write one on each line");
         Ok(Self { words, mean, random: StdRng::seed_from_u64(chassis::seed()) })

@@ -1,13 +1,12 @@
 //! The `simulate` command: serves the simulator's web page, prints a run, or runs random tests.
 
-use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use simulator::{Counterexample, Lesson, Simulation};
@@ -17,7 +16,6 @@ use crate::web::{link, link_to_violation, routes};
 
 /// The exit code for a violated invariant.
 const VIOLATED: u8 = 3;
-const FILE_BYTES_LIMIT: u64 = 1 << 20;
 
 /// The last part of the help text, which describes the script language and the exit codes.
 pub const SCRIPT_HELP: &str = "\
@@ -237,17 +235,9 @@ fn read_lesson(simulation: &Simulation, arguments: &Arguments) -> Result<Option<
         let unknown = || format!("unknown lesson '{name}': expected one of {}", names.join(", "));
         return lesson.with_context(unknown).map(Some);
     }
-    let read =
-        |path: &Path| read_file(path).with_context(|| format!("cannot read {}", path.display()));
-    let text = arguments.from.as_deref().map(read).transpose()?.or(arguments.run.clone());
+    let text =
+        arguments.from.as_deref().map(input::read_file).transpose()?.or(arguments.run.clone());
     Ok(text.map(|text| Lesson::parse("", text.trim())))
-}
-
-fn read_file(path: &Path) -> Result<String> {
-    let mut text = String::new();
-    let bytes = File::open(path)?.take(FILE_BYTES_LIMIT + 1).read_to_string(&mut text)?;
-    ensure!(bytes as u64 <= FILE_BYTES_LIMIT, "the file is larger than the limit of 1 MiB");
-    Ok(text)
 }
 
 #[cfg(test)]

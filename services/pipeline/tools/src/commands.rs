@@ -179,7 +179,7 @@ async fn tls_config(
 ) -> Result<Arc<tls::ClientConfig>, Failure> {
     let config = match (trust, session.connector().tls(), registry) {
         (Some(file), ..) => {
-            tls::trusting(&session.read(&file, command::FILE_LIMIT).await?).context("--trust")?
+            tls::trusting(session.read_text(&file).await?.as_bytes()).context("--trust")?
         }
         (None, Some(tls), _) => tls.client(),
         // The source has signed its own certificate, which the registry knows.

@@ -19,14 +19,16 @@ pub(super) fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Re
 }
 
 fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    let mut value: Value = serde_json::from_slice(body)?;
+    let mut value: Value =
+        serde_json::from_str(&input::read(body, u64::MAX).map_err(Error::custom)?)?;
     // serde would take the items of an array as the fields of a struct.
     let steps = value["steps"].as_array().into_iter().flatten();
     if steps.chain([&value]).any(|item| item.is_array() || item["spec"].is_array()) {
         return Err(Error::custom("invalid type: array, expected an object"));
     }
     convert_whole_numbers(&mut value);
-    serde_json::from_value(value)
+    // The error begins with the path of the field.
+    serde_path_to_error::deserialize(value).map_err(Error::custom)
 }
 
 /// Turns `5.0` into `5`, because both are integers in JSON Schema.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -188,14 +188,14 @@ impl Runner {
             |reason: &str| anyhow!("{} cannot read the secret {name}: {reason}", self.worker);
         let directory = self.limits.secrets.as_ref().filter(|_| is_variable(name));
         let path = directory.ok_or_else(|| missing("set TASKS_SECRETS_DIRECTORY"))?.join(name);
-        let mut value = String::new();
         // Opening a pipe would block the worker.
         let file = if path.is_file() { File::open(&path) } else { Err(ErrorKind::NotFound.into()) };
-        match file.and_then(|file| file.take(SECRET_LIMIT + 1).read_to_string(&mut value)) {
-            Ok(length) if length as u64 <= SECRET_LIMIT && !value.contains('\0') => {
-                Ok(value.trim_end_matches(['\r', '\n']).to_owned())
+        match file.and_then(|file| input::read(file, SECRET_LIMIT)) {
+            // A secret has no comments, in which any bytes would do.
+            Ok(value) if value.contains(['\0', char::REPLACEMENT_CHARACTER]) => {
+                Err(missing("the file must be text"))
             }
-            Ok(_) => Err(missing("the file must be text and at most 64 KiB")),
+            Ok(value) => Ok(value.trim_end_matches('\n').to_owned()),
             Err(error) => Err(missing(&format!("{}: {error}", path.display()))),
         }
     }

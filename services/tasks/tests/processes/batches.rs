@@ -17,7 +17,7 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
         (&[r#"echo "it's {}""#], "it's ", ""),
         (&[r#"echo \'"$(echo {})""#], "'", ""),
     ] {
-        shell.set_input(format!("\u{feff}{odd}\r\n\nlast"));
+        shell.set_input(format!("{odd}\r\n\nlast"));
         let output = shell.run_words(&[&["map", "--"], command].concat(), usize::MAX).await;
         assert_eq!(output.text, format!("{before}{odd}{after}\n{before}last{after}\n"));
         assert!(output.failure.is_none());

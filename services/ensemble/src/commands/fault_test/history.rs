@@ -1,11 +1,11 @@
 //! `ensemble test history`: checks a recorded history, which may come from any tool.
 
 use std::fs::File;
-use std::io::{self, Read, Write as _};
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use fault_test::{CheckOptions, HistoryFile, TestRun, check_file};
 
@@ -14,10 +14,10 @@ use super::show;
 use crate::context::Context;
 use crate::terminal::notify;
 
-/// The maximum size of a file, in MiB.
-const SIZE_LIMIT_MIB: u64 = 512;
+/// The maximum size of a file, in bytes.
+const SIZE_LIMIT: u64 = 512 << 20;
 const FORMAT: &str = r#"The file contains Jepsen events in chronological order, as EDN or JSON,
-optionally wrapped in a list:
+optionally wrapped in a list, in at most 512 MiB (split a larger history by key):
   {:process 2, :type :invoke, :f :cas, :value [2 4]}
   {"process":2,"type":"ok","f":"cas","value":[2,4]}
 
@@ -54,13 +54,13 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     output.remove_report()?;
     let name = file.display().to_string();
     let text = if name == "-" {
-        read_text(io::stdin().lock())
+        input::read(io::stdin(), SIZE_LIMIT)
     } else {
-        read_text(File::open(file).with_context(|| format!("cannot read {name}"))?)
+        File::open(file).and_then(|file| input::read(file, SIZE_LIMIT))
     };
-    let checked = text.and_then(|text| check_file(&text, options));
+    let text = text.with_context(|| format!("cannot read {name}"))?;
     let (HistoryFile { history, other_names, .. }, results) =
-        checked.with_context(|| name.clone())?;
+        check_file(&text, options).with_context(|| name.clone())?;
     if !other_names.is_empty() {
         let other_names = Vec::from_iter(other_names).join(", ");
         notify!("these operations are not checked: {other_names}");
@@ -76,18 +76,4 @@ pub(super) fn run(arguments: &Arguments, context: &Context) -> Result<ExitCode> 
     let summary = show::summary(&tested, None, &test_run, &report);
     writeln!(io::stdout(), "{}", context.palette.apply(summary))?;
     Ok(show::exit_code(test_run.verdict()))
-}
-
-fn read_text(source: impl Read) -> Result<String> {
-    let mut bytes = Vec::new();
-    let length = source.take(SIZE_LIMIT_MIB << 20).read_to_end(&mut bytes)? as u64;
-    ensure!(
-        length < SIZE_LIMIT_MIB << 20,
-        "the file exceeds {SIZE_LIMIT_MIB} MiB; split it by key"
-    );
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = valid.split(|byte| *byte == b'\n').count();
-        anyhow!("line {line} is not valid UTF-8; write the history as EDN or JSON")
-    })
 }

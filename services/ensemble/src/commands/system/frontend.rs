@@ -323,7 +323,7 @@ impl Frontend for Terminal {
         }
         // Output that arrives meanwhile must not garble the line that the user is typing.
         chassis::terminal::reserve_input_line();
-        let mut stdin = io::stdin().lock();
+        let mut stdin = input::stdin();
         let content = stdin.fill_buf()?.to_vec();
         stdin.consume(content.len());
         Ok(content)

@@ -35,6 +35,9 @@ pub(super) async fn run(
             () = ctrl_c() => return Ok(if is_script { INTERRUPTED } else { code }),
         };
         let Some(line) = line else { return Ok(code) };
+        if input::is_skipped(&line) {
+            continue;
+        }
         let words = match split_line(&definition, &line) {
             Ok(words) => words,
             Err(error) => {

@@ -189,13 +189,13 @@ fn read_configs(directory: &Path) -> anyhow::Result<Configs> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    fs::read(path).map_err(|error| {
+    input::read_file(path).map(String::into_bytes).map_err(|error| {
         let remedy = if error.kind() == io::ErrorKind::NotFound {
             "; `ensemble certs` creates it"
         } else {
             ""
         };
-        anyhow::anyhow!("cannot read {}: {error}{remedy}", path.display())
+        anyhow::anyhow!("{error}{remedy}")
     })
 }
 

@@ -13,39 +13,47 @@ use crate::client::channel::is_address;
 const JSON_EXAMPLE: &str = r#"{"l1": "127.0.0.1:5001", "l2": "127.0.0.1:5002"}"#;
 
 /// Parses a JSON object such as `{"l1": "host:port", …}`, or a list of `l1=host:port` or
-/// `l1 host:port` with commas or line breaks between the nodes. Each node's id is its position,
-/// starting at 1.
+/// `l1 host:port` with commas or line breaks between the nodes, and comments after `#`. Each node's
+/// id is its position, starting at 1.
 ///
 /// # Errors
 ///
 /// The JSON or an entry is malformed.
 pub fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
-    // Some Windows editors begin a file with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
-    let is_json = text.trim_start().starts_with('{');
-    let form = if is_json { r#""NAME": "HOST:PORT""# } else { "NAME=HOST:PORT" };
-    let entries = if is_json {
-        parse_json(text).with_context(|| format!("expected JSON such as {JSON_EXAMPLE}"))?
-    } else {
-        let entries = text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
-        entries.map(parse_entry).collect::<anyhow::Result<Vec<_>>>()?
-    };
-    let is_in_name = |c: char| c.is_alphanumeric() || "-_./".contains(c);
-    let is_in_address = |c: char| is_in_name(c) || ":[]%".contains(c);
     let mut nodes = Vec::new();
-    for (id, (name, address)) in (1..).zip(entries) {
-        ensure!(
-            !name.is_empty() && name.chars().all(is_in_name),
-            "'{name}' is not a valid node name; expected {form}, with a name such as node-1"
-        );
-        ensure!(
-            is_address(&address) && address.chars().all(is_in_address),
-            "node {name} has the invalid address '{address}'; expected {form}, with a port from 1 \
-             to 65535 and a comma between nodes"
-        );
-        nodes.push(Peer { id: NodeId(id), name, address });
+    if text.trim_start().starts_with('{') {
+        let expected = || format!("expected JSON such as {JSON_EXAMPLE}");
+        for entry in parse_json(text).with_context(expected)? {
+            add(entry, r#""NAME": "HOST:PORT""#, &mut nodes)?;
+        }
+        return Ok(nodes);
+    }
+    for (number, line) in input::lines(text) {
+        let entries = line.split('#').next().unwrap_or_default().split(',').map(str::trim);
+        let added = entries
+            .filter(|entry| !entry.is_empty())
+            .try_for_each(|entry| add(parse_entry(entry)?, "NAME=HOST:PORT", &mut nodes));
+        // A variable has no lines.
+        if text.contains('\n') { added.with_context(|| format!("line {number}"))? } else { added? }
     }
     Ok(nodes)
+}
+
+/// Checks a name and an address, which should have this form, and adds the node.
+fn add((name, address): (String, String), form: &str, nodes: &mut Vec<Peer>) -> anyhow::Result<()> {
+    let is_in_name = |c: char| c.is_alphanumeric() || "-_./".contains(c);
+    let is_in_address = |c: char| is_in_name(c) || ":[]%".contains(c);
+    ensure!(
+        !name.is_empty() && name.chars().all(is_in_name),
+        "'{name}' is not a valid node name; expected {form}, with a name such as node-1"
+    );
+    ensure!(
+        is_address(&address) && address.chars().all(is_in_address),
+        "node {name} has the invalid address '{address}'; expected {form}, with a port from 1 \
+             to 65535 and a comma between nodes"
+    );
+    nodes.push(Peer { id: NodeId(nodes.len() as u64 + 1), name, address });
+    Ok(())
 }
 
 fn parse_entry(entry: &str) -> anyhow::Result<(String, String)> {
@@ -124,8 +132,8 @@ mod tests {
         let expected = parse_nodes("b=x:1,a=[::1]:2").unwrap();
         for text in [
             "b x:1\r\n\r\na\t[::1]:2\r\n",
-            "b = x:1\na = [::1]:2",
-            "\u{feff}{\"b\": \"x:1\",\n \"\\u0061\": \"[::1]:2\"}\n",
+            "# nodes, two\nb = x:1 # first\na = [::1]:2",
+            "{\"b\": \"x:1\",\n \"\\u0061\": \"[::1]:2\"}\n",
         ] {
             assert_eq!(parse_nodes(text).unwrap(), expected, "{text}");
         }
@@ -141,7 +149,7 @@ mod tests {
             (r#"{"a": "x"}"#, r#"expected "NAME": "HOST:PORT""#),
             ("my node=x:1", "'my node' is not a valid node name"),
             ("a\tx:1\tb\tx:2", "node a has the invalid address"),
-            ("x:1\nx:2", "'x:1' is not a valid node"),
+            ("x:1\nx:2", "line 1: 'x:1' is not a valid node"),
         ] {
             let error = parse_nodes(text).and_then(|nodes| check_members(&nodes, 9)).unwrap_err();
             assert!(format!("{error:#}").contains(reason), "{text}: {error:#}");

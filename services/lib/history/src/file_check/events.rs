@@ -15,7 +15,7 @@ pub(super) type Event = Map<String, Value>;
 
 /// Calls `add` with the first line and the fields of each event. An error begins with its line.
 pub(super) fn parse(text: &str, mut add: impl FnMut(usize, Event) -> Result<()>) -> Result<()> {
-    let mut cursor = Cursor { rest: text.trim_start_matches('\u{feff}'), line: 1 };
+    let mut cursor = Cursor { rest: text, line: 1 };
     cursor.skip_blanks();
     let end = [('[', ']'), ('(', ')')].into_iter().find(|(start, _)| cursor.skip(*start));
     while !end.map_or(cursor.rest.is_empty(), |(_, end)| cursor.skip(end)) {

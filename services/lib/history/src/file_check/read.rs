@@ -120,8 +120,12 @@ impl Reader {
         );
         let model = options.model;
         let names = model.operations();
-        // Elle looks only at the steps of a transaction, so its histories may omit the name.
-        let f = fields.f.as_deref().or((names == ["txn"]).then_some("txn"));
+        // Elle looks only at the steps of a transaction, so its histories may omit the name, or call
+        // a transaction after the one kind of step that it has.
+        let f = match fields.f.as_deref() {
+            None | Some("read" | "write" | "append") if names == ["txn"] => Some("txn"),
+            f => f,
+        };
         let f = f.context("missing field `f`")?;
         if let Some(name) = names.iter().find(|name| **name == f) {
             return self.pair(line, name, fields);

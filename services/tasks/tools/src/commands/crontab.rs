@@ -65,7 +65,7 @@ impl Import {
             users: chassis::platform::user_names(),
             ..Crontab::default()
         };
-        crontab.read(&session.read(&self.file, command::FILE_LIMIT).await?);
+        crontab.read(&session.read_text(&self.file).await?);
         let Crontab { name, schedules, warnings, errors, .. } = crontab;
         let mut current = client.schedules().await?;
         current.retain(|old| {
@@ -124,20 +124,15 @@ struct Crontab {
 }
 
 impl Crontab {
-    fn read(&mut self, bytes: &[u8]) {
-        for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
-            let line = line.trim_ascii();
-            if line.is_empty() || line.starts_with(b"#") {
-                continue;
-            }
-            let line = str::from_utf8(line).ok().context("it is not UTF-8 text");
-            let read = line.and_then(|line| match assignment(line) {
+    fn read(&mut self, text: &str) {
+        for (number, line) in input::lines(text) {
+            let read = match assignment(line) {
                 Some((name, value)) => {
                     self.assign(number, name, value);
                     Ok(())
                 }
                 None => self.job(number, line).map(|schedule| self.schedules.push(schedule)),
-            });
+            };
             self.errors.extend(read.err().map(|reason| format!("line {number}: {reason:#}")));
         }
     }
@@ -334,7 +329,7 @@ fn fuzz(input: &[u8]) -> Option<()> {
     let has_users = input.starts_with(b"# system");
     let time_zone = Some("UTC".into());
     let mut crontab = Crontab { name: "cron".into(), has_users, time_zone, ..Crontab::default() };
-    crontab.read(input);
+    crontab.read(&input::read(input, input::LIMIT).ok()?);
     for schedule in &crontab.schedules {
         let timetable = schedule.timetable().expect("the schedule was checked");
         assert!(timetable.next_after(NOW_MS).is_none_or(|next| NOW_MS < next));
@@ -351,7 +346,7 @@ mod tests {
         let time_zone = Some("UTC".into());
         let mut crontab =
             Crontab { name: "cron".into(), has_users, time_zone, ..Crontab::default() };
-        crontab.read(text.as_bytes());
+        crontab.read(text);
         crontab
     }
 

@@ -145,7 +145,6 @@ impl Batch<'_> {
 
     /// Returns the task for a line, unless it is empty or can't be an argument.
     async fn task(&self, line: &[u8], number: u64) -> Option<Spec> {
-        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let line = Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|it| !it.is_empty())?;
         self.items.fetch_add(1, Relaxed);
         let problem = match str::from_utf8(line) {

@@ -67,8 +67,7 @@ pub(super) async fn apply(
     client: &Client,
     session: &Session,
 ) -> Result<(), Failure> {
-    let text = String::from_utf8(session.read(file, command::FILE_LIMIT).await?);
-    let text = text.map_err(|_| Failure::new("the file is not UTF-8 text").code(2))?;
+    let text = session.read_text(file).await?;
     let ScheduleFile { schedules } = parse("the file", &text)?;
     let mut names = BTreeSet::new();
     let mut errors = Vec::new();

@@ -64,7 +64,9 @@ fn read_pem(setting: &str) -> anyhow::Result<Vec<u8>> {
         return Ok(setting.into());
     }
     // The error must not quote the setting, which may be a key in another encoding.
-    fs::read(setting).context("the value is neither PEM text nor the path of a readable file")
+    let text = fs::File::open(setting).and_then(|file| input::read(file, input::LIMIT));
+    text.map(String::into_bytes)
+        .context("the value is neither PEM text nor the path of a readable file")
 }
 
 fn read_chain(setting: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {

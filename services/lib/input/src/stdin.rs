@@ -1,0 +1,69 @@
+//! Decodes standard input as it arrives, for commands that act on each line.
+
+use std::io::{self, BufRead, BufReader, Read, Stdin};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+
+/// Stands for malformed input. It is never valid in UTF-8, so the reader can reject that line.
+const MALFORMED: u8 = 0xff;
+
+static STDIN: LazyLock<Mutex<BufReader<Decoded<BufReader<Stdin>>>>> =
+    LazyLock::new(|| Mutex::new(decode(BufReader::new(io::stdin()))));
+
+/// Locks standard input, which is converted to UTF-8 without a byte order mark.
+pub fn stdin() -> MutexGuard<'static, impl BufRead> {
+    STDIN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn decode<R: BufRead>(source: R) -> BufReader<Decoded<R>> {
+    BufReader::new(Decoded { source, decoder: UTF_8.new_decoder() })
+}
+
+/// Unlike `encoding_rs_io`, this doesn't wait for three bytes, which a first line may not have.
+struct Decoded<R> {
+    source: R,
+    decoder: Decoder,
+}
+
+impl<R: BufRead> Read for Decoded<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let bytes = self.source.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let room = buffer.len() - 1;
+            let (result, read, mut written) = self.decoder.decode_to_utf8_without_replacement(
+                bytes,
+                &mut buffer[..room],
+                is_last,
+            );
+            self.source.consume(read);
+            if matches!(result, DecoderResult::Malformed(..)) {
+                buffer[written] = MALFORMED;
+                written += 1;
+            }
+            if is_last {
+                // A terminal can be read again after its end.
+                self.decoder = UTF_8.new_decoder();
+            }
+            if is_last || 0 < written {
+                return Ok(written);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn input_is_decoded_however_it_is_cut_and_malformed_bytes_stay_invalid() {
+        let wide: Vec<_> = "\u{feff}é\n7".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (bytes, expected) in [(&wide[..], "é\n7".as_bytes()), (b"\xe9\n7", b"\xff\n7")] {
+            let mut decoded = Vec::new();
+            decode(BufReader::with_capacity(1, bytes)).read_to_end(&mut decoded).unwrap();
+            assert_eq!(decoded, expected);
+        }
+    }
+}
