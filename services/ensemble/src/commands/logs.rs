@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::supervisor::SUPERVISOR_NAME;
 use crate::supervisor::directory::StateDirectory;
 use crate::supervisor::state::State;
+use crate::terminal::closed::output_closed;
 use crate::terminal::log_line::{render, timestamp};
 use crate::terminal::notify;
 use crate::terminal::palette::{Palette, service_color};
@@ -76,7 +77,10 @@ pub(crate) async fn run(arguments: &Arguments, context: &Context) -> Result<Exit
     if !arguments.follow {
         return Ok(ExitCode::SUCCESS);
     }
-    follow(logs, raw, palette).await
+    tokio::select! {
+        result = follow(logs, raw, palette) => result,
+        _ = output_closed() => Ok(ExitCode::SUCCESS),
+    }
 }
 
 /// Prints the lines that are added to these logs, until an error occurs.

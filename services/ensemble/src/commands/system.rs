@@ -15,6 +15,7 @@ use command::Commands;
 
 use self::frontend::{Options, Terminal};
 use crate::context::Context;
+use crate::terminal::closed::output_closed;
 use crate::terminal::notify;
 
 /// The extra subcommand that every system gets.
@@ -55,7 +56,11 @@ impl System {
             shell::run(self.commands, terminal, &options, history).await
         } else {
             let terminal = Arc::new(terminal);
-            options.output(false).run(self.commands, &self.arguments, &terminal).await
+            let output = options.output(false);
+            tokio::select! {
+                code = output.run(self.commands, &self.arguments, &terminal) => code,
+                error = output_closed(), if usage.until_ctrl_c => Err(error),
+            }
         };
         match code {
             Ok(code) => Ok(ExitCode::from(code)),

@@ -12,6 +12,7 @@ use std::process::{Command, ExitStatus};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::OFlags;
 use rustix::process::{
     Pid, Resource, Signal as SignalNumber, getgid, getrlimit, getuid, kill_process, setrlimit,
@@ -279,6 +280,13 @@ pub fn own_user_name() -> Option<String> {
 /// Keeps other users out of a directory.
 pub fn make_private(directory: &Path) -> io::Result<()> {
     std::fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))
+}
+
+/// Whether the stream is a pipe whose reader has exited.
+pub fn has_lost_reader(stream: impl AsFd) -> bool {
+    let mut streams = [PollFd::new(&stream, PollFlags::empty())];
+    let polled = poll(&mut streams, Some(&Timespec::default()));
+    polled.is_ok() && streams[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// Opens a directory. Syncing it makes the names of its files durable.

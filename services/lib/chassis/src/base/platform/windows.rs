@@ -208,6 +208,11 @@ pub fn make_private(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Always false: on Windows, only a write reveals that the reader of a pipe has exited.
+pub fn has_lost_reader(_: impl io::Write) -> bool {
+    false
+}
+
 /// Opens a directory. Syncing it makes the names of its files durable.
 pub fn open_directory(path: &Path) -> io::Result<File> {
     // Only a directory that is open for writing can be synced.
