@@ -13,6 +13,7 @@ use transfer_protocol::{
     Chunk, Message, Notification, Packet, Record, Request, Timer, Transfer, compat,
 };
 
+use crate::client::exchange::Exchange;
 use crate::content::Content;
 use crate::partial;
 use crate::socket::{MAX_UDP_PAYLOAD, Peer, Socket};
@@ -42,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) key: Option<String>,
     pub(crate) side: Side,
     pub(crate) block: Box<Block>,
+    /// Only a client uses it.
+    pub(crate) exchange: Exchange,
     /// Notifications for the owner of the endpoint, with the local id of their connection.
     pub(crate) notifications: Vec<(u64, Notification)>,
 }
@@ -208,6 +211,9 @@ impl Connection {
         }
         self.send_batch(shared)?;
         let mut datagram = wire::encode(packet, self.traceparent.as_deref());
+        if let (Message::Compat(message), Side::Client) = (&packet.message, shared.side) {
+            shared.exchange.on_sent(message);
+        }
         if let Message::Compat(compat::Message::Data { chunk, .. }) = &packet.message {
             let header = datagram.len();
             datagram.resize(header + chunk.length as usize, 0);

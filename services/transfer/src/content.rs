@@ -17,10 +17,10 @@ pub(crate) enum Content {
     Source(Source),
     /// A file that is being received.
     Partial(Partial),
-    /// A directory listing that a server sends, and its length. It is an unnamed file in the
+    /// A listing or a page that a server sends, and its length. It is an unnamed file in the
     /// server's directory, so that many clients cannot exhaust the memory.
     List(File, u64),
-    /// A directory listing that a client receives.
+    /// A directory listing or a bundle that a client receives or sends.
     Memory(Vec<u8>),
     /// This many pseudorandom bytes, which are computed when they are read.
     Generated(u64),

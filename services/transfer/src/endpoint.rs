@@ -13,6 +13,7 @@ use chassis::clock::Stopwatch;
 use protocol::{Input, NodeId};
 use transfer_protocol::{Message, Packet, Request};
 
+use crate::client::exchange::Exchange;
 use crate::connection::{Connection, Shared};
 use crate::content::Content;
 use crate::socket::{Peer, Socket};
@@ -73,9 +74,10 @@ impl Endpoint {
     pub(crate) fn new(socket: UdpSocket, key: Option<String>, side: Side) -> io::Result<Self> {
         let socket = Socket::new(socket)?;
         let notifications = Vec::new();
+        let exchange = Exchange::default();
         let (stored_sender, stored_receiver) = mpsc::sync_channel(MAX_STORE_RESULTS);
         Ok(Self {
-            shared: Shared { socket, key, side, notifications, block: Box::default() },
+            shared: Shared { socket, key, side, notifications, exchange, block: Box::default() },
             connections: BTreeMap::new(),
             incoming: Vec::new(),
             dropped: Vec::new(),
@@ -121,9 +123,14 @@ impl Endpoint {
                 let datagram = start..(start + buffer.stride).min(buffer.length);
                 let peer = buffer.peer;
                 let datagram = &mut buffer.bytes[datagram];
-                let Some(incoming) = self.open(peer, datagram, start) else {
-                    let shown = &datagram[..datagram.len().min(MAX_LOGGED_BYTES)];
-                    self.dropped.push((peer.address, shown.to_vec()));
+                let incoming = self.open(peer, datagram, start);
+                let shown =
+                    || (peer.address, datagram[..datagram.len().min(MAX_LOGGED_BYTES)].to_vec());
+                if self.shared.side == Side::Client && !wire::is_windowed(datagram) {
+                    self.shared.exchange.response = Some(shown());
+                }
+                let Some(incoming) = incoming else {
+                    self.dropped.push(shown());
                     continue;
                 };
                 let connection = find(&mut self.connections, peer, &incoming.packet);

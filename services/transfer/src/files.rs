@@ -4,12 +4,15 @@
 //! `..` is not allowed and links are never followed. Error messages omit the file name, because the
 //! caller adds it.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use chassis::platform::{disk_space, file_mode, is_own, no_follow, open_directory, set_file_mode};
+use chassis::platform::{
+    DirBuilderExt as _, disk_space, file_mode, is_own, no_follow, open_directory, set_file_mode,
+};
 use chassis::trust::create_possibly_shared_directory;
 use serde::{Deserialize, Serialize};
 use transfer_protocol::Attributes;
@@ -22,7 +25,7 @@ const MAX_NAME_BYTES: usize = 900;
 pub(crate) const PARTIAL: &str = ".ensemble-partial-";
 
 /// Whether this is the name of a partial file. The prefix alone could also be a user's file.
-fn is_partial(name: &str) -> bool {
+pub(crate) fn is_partial(name: &str) -> bool {
     let digits = name.strip_prefix(PARTIAL).and_then(|rest| rest.get(..16));
     digits.is_some_and(|digits| digits.chars().all(|digit| digit.is_ascii_hexdigit()))
 }
@@ -112,19 +115,24 @@ pub(crate) fn list(directory: &Path) -> io::Result<Vec<Entry>> {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
-        let has_valid_name = entry.file_name() == *name && check_name(&name).is_ok();
-        let (kind, size) = if has_valid_name && metadata.is_file() {
-            (Kind::File, metadata.len())
-        } else if has_valid_name && metadata.is_dir() {
-            (Kind::Directory, 0)
-        } else {
-            (Kind::Other, 0)
-        };
+        let (kind, size) = describe(&entry.file_name(), &metadata);
         let modified = attributes(&metadata).modified_ns / 1_000_000_000;
         entries.push(Entry { name, kind, size, modified });
     }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
+}
+
+/// Returns the kind and the size of a directory's entry.
+pub(crate) fn describe(name: &OsStr, metadata: &Metadata) -> (Kind, u64) {
+    let has_valid_name = name.to_str().is_some_and(|name| check_name(name).is_ok());
+    if has_valid_name && metadata.is_file() {
+        (Kind::File, metadata.len())
+    } else if has_valid_name && metadata.is_dir() {
+        (Kind::Directory, 0)
+    } else {
+        (Kind::Other, 0)
+    }
 }
 
 pub(crate) fn attributes(metadata: &Metadata) -> Attributes {
@@ -151,9 +159,9 @@ pub(crate) fn set_attributes(file: &File, mode: u32, modified_ns: Option<i64>) -
 
 /// Creates a directory, or updates one. An existing one never becomes more readable, and its owner
 /// can always write to it, because its files are written next. A new one is never writable by
-/// other users, who could redirect those files with a link.
+/// other users, who could redirect those files with a link. The caller syncs the parent.
 pub(crate) fn make_directory(path: &Path, attributes: Attributes) -> io::Result<()> {
-    let is_new = !path.exists();
+    let is_new = DirBuilder::new().mode(0o700).create(path).is_ok();
     create_possibly_shared_directory(path, 0o700)?;
     let metadata = path.metadata()?;
     if !is_new && !is_own(&metadata) {

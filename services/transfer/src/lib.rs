@@ -7,11 +7,13 @@
 //! | `wire.rs` | datagrams, and their encryption |
 //! | `files.rs` | a directory, and names that cannot escape it |
 //! | `content.rs`, `source.rs`, `partial.rs` | the bytes that are sent or are still arriving |
+//! | `tree.rs`, `bundle.rs` | a tree of files, and many small files in one transfer |
 //! | `server.rs`, `role.rs` | the process `transfer-server`, its limits and settings |
 //! | `client.rs`, `addresses.rs` | the client |
 //! | `../tools/` | its commands, checks, fault test and panel (crate `transfer-tools`) |
 
 mod addresses;
+mod bundle;
 pub mod client;
 mod connection;
 mod content;
@@ -22,6 +24,7 @@ mod role;
 mod server;
 mod socket;
 mod source;
+mod tree;
 pub mod wire;
 
 pub use self::addresses::bind_for;

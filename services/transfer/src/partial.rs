@@ -6,17 +6,22 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
-use std::io;
+use std::io::{self, BufReader, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use chassis::disk::sync_directory;
 use chassis::platform::{
     FileExt as _, OpenOptionsExt as _, change_stamp, disk_usage, file_mode, is_own, no_follow,
-    open_directory, replace_file,
+    replace_file,
 };
+use chassis::trust::create_possibly_shared_directory;
 use transfer_protocol::Attributes;
 
-use crate::files::{PARTIAL, RootDirectory, make_directory, open_regular, set_attributes};
+use crate::bundle::{MAX_BUNDLE, unpack};
+use crate::files::{
+    PARTIAL, RootDirectory, attributes, make_directory, open_regular, set_attributes,
+};
 
 /// The suffix of the hidden name of a file that cannot be resumed.
 const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -49,12 +54,16 @@ pub(crate) struct Target {
     /// `None` in the stop-and-wait protocol, which has no attributes and cannot resume.
     pub(crate) attributes: Option<Attributes>,
     pub(crate) overwrite: Overwrite,
+    /// The largest file that the receiver accepts, in bytes.
+    pub(crate) size_limit: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Partial {
     pub(crate) target: Target,
     hidden: Option<HiddenFile>,
+    /// The file that already has the name, while its hash is compared with the sender's.
+    existing: Option<File>,
 }
 
 /// A partial file on disk. It is deleted when it is dropped, unless it is kept.
@@ -76,12 +85,23 @@ impl Drop for HiddenFile {
 }
 
 impl Target {
+    /// Whether it is a directory, whose bytes are a bundle.
+    pub(crate) fn is_directory(&self) -> bool {
+        self.attributes.is_some_and(|attributes| attributes.is_directory)
+    }
+
     /// Returns the path, and the metadata of an existing file. Fails if that file must not be
-    /// replaced.
+    /// replaced, or the new one is too large.
     fn check(&self) -> io::Result<(PathBuf, Option<Metadata>)> {
+        let Self { size, size_limit, .. } = *self;
+        let is_directory = self.is_directory();
+        if size > if is_directory { MAX_BUNDLE } else { size_limit } {
+            return Err(io::Error::other(format!(
+                "the file has {size} bytes, but the limit is {size_limit} (TRANSFER_SIZE_MIB)"
+            )));
+        }
         let (path, found) = self.root.find(&self.name)?;
         let Some(old) = &found else { return Ok((path, None)) };
-        let is_directory = self.attributes.is_some_and(|attributes| attributes.is_directory);
         Err(io::Error::other(match self.overwrite {
             _ if self.name.is_empty() => "a file needs a name",
             _ if is_directory && old.is_dir() => return Ok((path, found)),
@@ -92,6 +112,22 @@ impl Target {
             _ if !old.is_file() => "a link or device already has this name; choose another one",
             Overwrite::Regular | Overwrite::Never | Overwrite::Forced => return Ok((path, found)),
         }))
+    }
+
+    /// Opens the file that has the name, if a transfer with the same bytes would leave it as it is.
+    pub(crate) fn open_existing(&self) -> Option<File> {
+        let (path, Some(old)) = self.check().ok()? else { return None };
+        let sent = self.attributes?;
+        let stored = Attributes { mode: self.mode(Some(&old))?, ..sent };
+        let has_attributes = self.overwrite == Overwrite::Never || attributes(&old) == stored;
+        (old.len() == self.size && has_attributes).then(|| open_regular(&path).ok())?
+    }
+
+    /// Creates or updates a directory. Returns its parent, which the caller must sync.
+    pub(crate) fn make_directory(&self) -> io::Result<PathBuf> {
+        let (path, _) = self.check()?;
+        let parent = create_parent(&path)?;
+        make_directory(&path, self.attributes.unwrap_or_default()).map(|()| parent)
     }
 
     /// The mode of the new file, which replaces `old`. `None` leaves it to the umask.
@@ -135,7 +171,14 @@ impl Partial {
     /// Fails if the name is invalid, or belongs to something that must not be replaced.
     pub(crate) fn new(target: Target) -> io::Result<Self> {
         target.check()?;
-        Ok(Self { target, hidden: None })
+        Ok(Self { target, hidden: None, existing: None })
+    }
+
+    /// Claims every byte if the file seems to be there already, so that the hashes decide whether it
+    /// is sent. Returns the number of bytes that are claimed.
+    pub(crate) fn compare(&mut self) -> u64 {
+        self.existing = self.target.open_existing();
+        if self.existing.is_some() { self.target.size } else { 0 }
     }
 
     /// Continues an earlier transfer of the same file. Returns the number of bytes that are already
@@ -157,6 +200,9 @@ impl Partial {
     }
 
     pub(crate) fn file(&mut self) -> io::Result<&File> {
+        if let Some(existing) = &self.existing {
+            return Ok(existing);
+        }
         let hidden = self.hidden.take().map_or_else(|| self.target.create(), Ok)?;
         Ok(&self.hidden.insert(hidden).file)
     }
@@ -176,23 +222,32 @@ impl Partial {
         hidden.file.write_all_at(trailer.as_flattened(), self.target.size)
     }
 
-    /// Makes the file durable, and gives it its attributes and its name.
+    /// Makes the file durable, and gives it its attributes and its name. A bundle is unpacked.
     pub(crate) fn store(mut self) -> io::Result<()> {
-        self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
-        let Self { target, hidden } = self;
-        let (path, old) = target.check()?;
-        let parent = path.parent().unwrap_or(&path);
-        chassis::trust::create_possibly_shared_directory(parent, 0o755)?;
-        if let Some(attributes) = target.attributes.filter(|attributes| attributes.is_directory) {
-            make_directory(&path, attributes)?;
-            return open_directory(parent)?.sync_all();
+        if !self.target.is_directory() {
+            return self.rename()?.map_or(Ok(()), |parent| sync_directory(&parent));
         }
+        self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
+        let top = self.target.clone();
+        sync_directory(&top.make_directory()?)?;
+        let mut bundle = self.file()?;
+        bundle.rewind()?;
+        unpack(BufReader::new(bundle.take(top.size)), &top)
+    }
+
+    /// Syncs a file, and gives it its attributes and its name. Returns the directory that the caller
+    /// must sync, unless the file was there already.
+    pub(crate) fn rename(mut self) -> io::Result<Option<PathBuf>> {
+        self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
+        let Self { target, hidden, existing: None } = self else { return Ok(None) };
+        let (path, old) = target.check()?;
+        let parent = create_parent(&path)?;
         let mut hidden = hidden.map_or_else(|| target.create(), Ok)?;
         hidden.file.set_len(target.size)?;
         if target.overwrite == Overwrite::Never && old.is_some() {
             let is_same =
                 hash(&hidden.file, target.size)? == hash(&open_regular(&path)?, target.size)?;
-            return if is_same { Ok(()) } else { Err(io::Error::other(DIFFERENT_FILE_ERROR)) };
+            return if is_same { Ok(None) } else { Err(io::Error::other(DIFFERENT_FILE_ERROR)) };
         }
         if let Some(mode) = target.mode(old.as_ref()) {
             set_attributes(&hidden.file, mode, target.attributes.map(|sent| sent.modified_ns))?;
@@ -205,12 +260,17 @@ impl Partial {
         replace_file(&hidden.path, &path)?;
         // The hidden name may already belong to the next transfer.
         hidden.is_kept = true;
-        open_directory(parent)?.sync_all()
+        Ok(Some(parent))
     }
 
     pub(crate) fn delete(mut self) {
         self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
     }
+}
+
+fn create_parent(path: &Path) -> io::Result<PathBuf> {
+    let parent = path.parent().unwrap_or(path);
+    create_possibly_shared_directory(parent, 0o755).map(|()| parent.to_owned())
 }
 
 /// The hash of the first bytes of a file.
@@ -299,7 +359,8 @@ mod tests {
         let root = RootDirectory(directory.to_owned());
         let name = name.to_owned();
         let overwrite = Overwrite::Regular;
-        Partial::new(Target { root, name, size: 10, attributes, overwrite }).expect("valid")
+        let target = Target { root, name, size: 10, attributes, overwrite, size_limit: u64::MAX };
+        Partial::new(target).expect("valid")
     }
 
     /// A transfer that has written all bytes, and recorded a progress of seven.

@@ -39,8 +39,12 @@ const WRITE_AHEAD: u64 = 256 << 20;
 
 /// The counters at `/metrics`.
 pub(crate) const COUNTERS: [Metric<Handle>; 5] = [
-    ("ensemble.transfer.stored", "Files that were stored", |handle| handle.view().stored),
-    ("ensemble.transfer.sent", "Files that were sent", |handle| handle.view().sent),
+    ("ensemble.transfer.stored", "Files and bundles that were stored", |handle| {
+        handle.view().stored
+    }),
+    ("ensemble.transfer.sent", "Files, bundles and lists that were sent", |handle| {
+        handle.view().sent
+    }),
     ("ensemble.transfer.failed", "Transfers that failed", |handle| handle.view().failed),
     ("ensemble.transfer.rejected", "Requests that were rejected", |handle| handle.view().rejected),
     ("ensemble.transfer.dropped", "Invalid datagrams", |handle| handle.view().dropped),
@@ -208,7 +212,10 @@ impl Server {
                     Some(_) => {
                         "it is a replay or was sealed with a different TRANSFER_KEY".to_owned()
                     }
-                    None => format!("`{}` does not match `s | 0 | NAME | SIZE`", escape(&start)),
+                    None => format!(
+                        "`{}` does not match `s | 0 | NAME | SIZE` or `d | NUMBER | BYTES`",
+                        escape(&start)
+                    ),
                 };
                 self.count_dropped(peer, &reason);
             }
@@ -250,6 +257,13 @@ impl Server {
             _ if self.endpoint.shared.key.is_some() => "a file".to_owned(),
             _ => escape(name.as_bytes()),
         }
+    }
+
+    /// Returns the reason for a failure as observers see it. It may begin with the name of a file in
+    /// a directory, which a server with a key hides.
+    fn public_reason(&self, reason: &str) -> String {
+        let without_name = reason.rsplit_once(": ").filter(|_| self.endpoint.shared.key.is_some());
+        escape(without_name.map_or(reason, |(_, cause)| cause).as_bytes())
     }
 
     /// Limits the files that are kept for `--resume`, and keeps the disk reserve free. No space is
@@ -308,12 +322,16 @@ impl Server {
             Notification::Store => return self.endpoint.store(local_id),
             Notification::Closed => return self.remove(local_id),
             Notification::Discard => return connection.discard(),
+            Notification::Ignored(reason) => {
+                let peer = connection.peer.address;
+                return self.warn(&format!("ignored a datagram from {peer}: {reason}"));
+            }
             Notification::Found(_) | Notification::ChangePort => return,
             Notification::Done => {
                 connection.is_done = true;
                 None
             }
-            Notification::Failed(reason) => Some(escape(reason.as_bytes())),
+            Notification::Failed(reason) => Some(self.public_reason(&reason)),
         };
         let connection = &self.endpoint.connections[&local_id];
         let state = failure.clone().unwrap_or_else(|| "done".to_owned());
@@ -331,8 +349,11 @@ impl Server {
         match failure {
             None if view.is_upload => {
                 self.view.stored += 1;
-                let resumed =
-                    if view.progress.resumed_from > 0 { ", after resuming it" } else { "" };
+                let resumed = match view.progress.resumed_from {
+                    0 => "",
+                    from if from == view.progress.size => ", which had already arrived",
+                    _ => ", after resuming it",
+                };
                 self.events.publish_frequent(format_args!("stored {name} from {peer}{resumed}"));
             }
             None => {
@@ -340,7 +361,10 @@ impl Server {
                 self.events.publish_frequent(format_args!("sent {name} to {peer}"));
             }
             Some(reason) => {
-                self.warn(&format!("failed to transfer {name} with {peer}: {reason}"));
+                let protocol::View { done, size, .. } = view.progress;
+                self.warn(&format!(
+                    "failed to transfer {name} with {peer} after {done} of {size} bytes: {reason}"
+                ));
                 self.remove(local_id);
             }
         }

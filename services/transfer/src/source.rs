@@ -5,7 +5,7 @@
 //! for example through a memory map, so the file is also read twice and the hashes are compared.
 
 use std::fs::{File, Metadata};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek as _};
 use std::time::Instant;
 
 use chassis::platform::{FileExt as _, change_stamp, disk_space};
@@ -37,6 +37,22 @@ impl Source {
         let is_same =
             now.len() == self.size() && now.modified().ok() == self.metadata.modified().ok();
         if is_same { Ok(()) } else { Err(changed()) }
+    }
+
+    /// Reads the whole file, or returns `None` if it has more than `limit` bytes.
+    pub(crate) fn read_up_to(&self, limit: u64) -> io::Result<Option<Vec<u8>>> {
+        let read = || -> io::Result<Vec<u8>> {
+            let mut bytes = Vec::with_capacity(self.size().min(limit) as usize + 1);
+            (&self.file).take(limit + 1).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        let bytes = read()?;
+        if limit < bytes.len() as u64 {
+            return Ok(None);
+        }
+        if self.needs_second_read()? && (&self.file).rewind().and_then(|()| read())? != bytes {
+            return Err(changed());
+        }
+        self.check().map(|()| Some(bytes))
     }
 
     /// Whether to read the file again after its last byte. A new change stamp alone is not a

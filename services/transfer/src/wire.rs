@@ -110,6 +110,11 @@ pub(crate) fn traceparent(datagram: &[u8], packet: &Packet) -> Option<String> {
     Some(traced.traceparent)
 }
 
+/// Whether a datagram begins like one of the windowed protocol.
+pub(crate) fn is_windowed(datagram: &[u8]) -> bool {
+    matches!(datagram.first(), Some(&(DATA | SEALED))) || datagram.starts_with(TEXT)
+}
+
 fn read_u64(datagram: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*datagram.get(at..)?.first_chunk()?))
 }

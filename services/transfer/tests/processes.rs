@@ -404,6 +404,111 @@ fn a_directory_arrives_with_its_modes_and_times() {
     assert_eq!(fs::read_dir(outside.path()).expect("readable").count(), 0);
 }
 
+/// The inode of each file below a directory, which changes when the file is replaced.
+fn inodes(top: &Path, names: &[String]) -> Vec<u64> {
+    names.iter().map(|name| top.join(name).metadata().expect(name).ino()).collect()
+}
+
+/// Changes the last byte of a file, and restores its time.
+fn change_secretly(path: &Path) {
+    let file = File::options().write(true).open(path).expect("opened");
+    let metadata = file.metadata().expect("open");
+    file.write_all_at(b"!", metadata.len() - 1).expect("written");
+    file.set_modified(metadata.modified().expect("a time")).expect("set");
+}
+
+#[test]
+fn only_changed_files_travel_again_even_if_their_size_and_time_are_the_same() {
+    let server = Server::start(&[]);
+    let client = server.client();
+    let directory = tempfile::tempdir().expect("a directory");
+    let source = directory.path().join("top");
+    let into = directory.path().join("into");
+    // Five files fill more than a page and a bundle, and the last one is too large for either.
+    let mut names: Vec<_> = (0..40).map(|number| format!("{}/a.b/{number}", number % 7)).collect();
+    names.push("3/large".to_owned());
+    for (number, name) in names.iter().enumerate() {
+        let size = match number {
+            0..5 => 16 << 20,
+            40 => 17 << 20,
+            _ => 100,
+        };
+        fs::create_dir_all(source.join(name).parent().expect(name)).expect("created");
+        fs::write(source.join(name), vec![number as u8; size]).expect("written");
+    }
+    let forced = GetOptions { force: true, ..DEFAULT_OPTIONS };
+    let copies = [server.path("top"), into.join("top")];
+    let copy = || {
+        let sent = client.put_path(&source, "top", false, &mut |_| true).expect("sent");
+        let received = client.get("top", &into, forced, &mut |_| true).expect("received");
+        for copy in &copies {
+            for name in &names {
+                assert!(
+                    fs::read(copy.join(name)).ok() == fs::read(source.join(name)).ok(),
+                    "{name}"
+                );
+                let time = |top: &Path| top.join(name).parent()?.metadata().ok()?.modified().ok();
+                assert_eq!(time(copy), time(&source), "the directory of {name}");
+            }
+        }
+        [sent, received].map(|summary| (summary.files, summary.unchanged))
+    };
+    assert_eq!(copy(), [(41, 0); 2]);
+    let before = copies.each_ref().map(|copy| inodes(copy, &names));
+    assert_eq!(copy(), [(41, 41); 2]);
+    assert_eq!(copies.each_ref().map(|copy| inodes(copy, &names)), before);
+    change_secretly(&source.join(&names[20]));
+    change_secretly(&source.join(&names[40]));
+    change_secretly(&copies[0].join(&names[30]));
+    assert_eq!(copy(), [(41, 38), (41, 39)]);
+}
+
+#[tokio::test]
+async fn size_limit_applies_to_each_file_of_a_directory_whose_names_stay_secret() {
+    let server = Server::start(&[("TRANSFER_KEY", KEY), ("TRANSFER_SIZE_MIB", "1")]);
+    let client = Client { key: Some(KEY.to_owned()), ..server.client() };
+    let source = tempfile::tempdir().expect("a directory");
+    let put = |name, length| {
+        fs::write(source.path().join(name), content(length)).expect("written");
+        client.put_path(source.path(), "top", false, &mut |_| true)
+    };
+    fs::write(source.path().join("a"), content(700_000)).expect("written");
+    put("b", 700_000).expect("each is within the limit");
+    let error = format!("{:#}", put("salaries", 2_000_000).expect_err("too large"));
+    assert!(error.contains("top: salaries: the file has 2000000 bytes"), "{error}");
+    until_logged(&server.process, "the file has 2000000 bytes").await;
+    assert!(!server.process.log().contains("salaries"));
+}
+
+#[test]
+fn error_quotes_what_a_lab_server_responded() {
+    for (response, expected) in [
+        ("ACK 0", "and expected `a | 1 | BUFFER`, but got `ACK 0`"),
+        ("a | 0 | 1024", "and expected `a | 1 | BUFFER`, but got `a | 0 | 1024`"),
+        ("a | 1", "expected `a | 1 | BUFFER` with room for a header and data, but got `a | 1`"),
+    ] {
+        let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+        let client = Client::new(socket.local_addr().expect("bound"), DEADLINE);
+        thread::spawn(move || {
+            let (_, client) = socket.recv_from(&mut [0; 100]).expect("received");
+            socket.send_to(response.as_bytes(), client).expect("sent");
+        });
+        let sent =
+            Client { is_textbook: true, ..client }.put(file(b"x"), "a", false, &mut |_| true);
+        let error = sent.expect_err(response).to_string();
+        assert!(error.ends_with(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn server_logs_a_wrong_sequence_number() {
+    let server = Server::start(&[]);
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    exchange(&socket, server.address(), b"s|0|a|1");
+    socket.send_to(b"d|2|x", server.address()).expect("sent");
+    until_logged(&server.process, "its sequence number is 2, but 1 is expected").await;
+}
+
 #[test]
 fn every_address_of_a_server_is_tried() {
     let server = Server::start(&[]);

@@ -3,6 +3,7 @@
 //! Two network namespaces with an MTU of 1500 stand in for two machines. Both ends of quinn encrypt
 //! and keep everything in memory, while `transfer-server` hashes and stores the file.
 
+mod directory;
 mod network;
 mod quinn;
 mod relay;
@@ -11,7 +12,7 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use clap::{Parser, ValueEnum};
@@ -53,6 +54,8 @@ enum Part {
     Bottleneck,
     /// Two transfers at once
     Two,
+    /// A directory of small files, beside rsync
+    Directory,
     /// The rate under `ensemble up`, with and without traces
     Up,
 }
@@ -81,7 +84,7 @@ impl Task {
                 println!("{}", json!({ "seconds": seconds }));
                 Ok(())
             }
-            Self::Relay { address, server } => relay::run(address, server).await,
+            Self::Relay { address, server } => relay::run(address, server, relay::BOTTLENECK).await,
         }
     }
 }
@@ -175,6 +178,8 @@ impl Testbed {
     }
 
     async fn send(&self, server: SocketAddr, name: &str, key: bool) -> anyhow::Result<Value> {
+        // The server would skip a file that it already has.
+        let _ = std::fs::remove_file(self.directory.path().join("files").join(name));
         let file = self.directory.path().join("file").display().to_string();
         let mut arguments = vec![server.to_string(), file, name.to_owned()];
         arguments.extend(key.then(|| KEY.to_owned()));
@@ -227,6 +232,8 @@ async fn send_files(up: &Up, duration: Duration) -> anyhow::Result<Tally> {
     let started = Instant::now();
     let mut tally = Tally::default();
     while started.elapsed() < duration {
+        // The server would skip an unchanged file.
+        file.as_file().set_modified(SystemTime::now())?;
         let sent = Instant::now();
         client.put(file.reopen()?, "file", false, &mut |_| true)?;
         tally.record(sent.elapsed());
@@ -241,10 +248,11 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
         Part::Lossy => Section::new("a file over a lossy link", BASELINE),
         Part::Bottleneck => Section::new("a file over a slow link", BASELINE),
         Part::Two => Section::new("two transfers at once", ""),
+        Part::Directory => return directory::measure(rounds).await,
         Part::Up => return up::measure("transfer", "files of 8 MiB", quick, send_files).await,
     };
     let network = match part {
-        Part::Bottleneck | Part::Up => None,
+        Part::Bottleneck | Part::Directory | Part::Up => None,
         Part::Clean | Part::Lossy | Part::Two => match Network::new() {
             Ok(network) => Some(network),
             Err(reason) => {
@@ -256,7 +264,7 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
     let mib = match part {
         Part::Two if !quick => 1024,
         Part::Bottleneck => 32,
-        Part::Clean | Part::Lossy | Part::Two | Part::Up => 64,
+        Part::Clean | Part::Lossy | Part::Two | Part::Directory | Part::Up => 64,
     };
     let mut testbed = Testbed::new(network, mib, rounds)?;
     let server = testbed.server;
@@ -270,7 +278,7 @@ async fn measure(part: Part, quick: bool) -> anyhow::Result<Vec<Section>> {
             }
         }
         (Part::Two, _) => section.add(fairness(&testbed).await?),
-        (Part::Bottleneck | Part::Lossy | Part::Up, _) => {
+        (Part::Bottleneck | Part::Lossy | Part::Directory | Part::Up, _) => {
             let links = [(server, 21_400), (quinn, 21_401), (sealed(server), 21_410)];
             for (server, port) in links {
                 let arguments = [format!("127.0.0.1:{port}"), server.to_string()];

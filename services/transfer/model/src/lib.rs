@@ -71,7 +71,7 @@ impl Model for TransferModel {
         Parameter::new("nodes", "Nodes: one server and its clients", [2, 3, 5]).in_textbook(2),
         Parameter::new("size", "Each client's first upload, kB; 0 for none", [0, 8, SIZE_LIMIT]),
         Parameter::addition("window", "Use a sliding window with resumption and a hash"),
-        // The sender retransmits datagrams that are overtaken, so jitter would look like loss.
+        // With jitter, datagrams overtake each other, which the lessons leave out.
         Parameter::new("jitter", "Random extra time, % of the latency", [0, 0, 10_000]),
         Parameter::advanced("file", "The server's first file, kB; 0 for none", [0, 0, 100_000]),
         Parameter::advanced("size_limit", "Largest upload, kB", [1, SIZE_LIMIT, 100_000]),

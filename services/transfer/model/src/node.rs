@@ -240,12 +240,16 @@ impl Node {
         let (transfer, upload_size) = match job.kind {
             Kind::Put(size) => {
                 let attributes = Attributes::default();
-                (windowed(Action::Put { name, size, attributes, resume: job.is_retry }), Some(size))
+                let resume = job.is_retry;
+                (
+                    windowed(Action::Put { name, size, attributes, resume, compare: false }),
+                    Some(size),
+                )
             }
             Kind::PutByStopAndWait(size) => {
                 (Transfer::compat_client(SERVER, name, size, self.rate_limit), Some(size))
             }
-            Kind::Get => (windowed(Action::Get { name }), None),
+            Kind::Get => (windowed(Action::Get { name, page: None }), None),
         };
         let source = upload_size.map(|size| Content::of_upload(job.id, size));
         let connection = Connection::new(transfer, SERVER, id, job.id, upload_size.unwrap_or(0));
@@ -304,7 +308,7 @@ impl Node {
             return Some(Connection::new(transfer, client, port, job, *size));
         }
         let Message::ClientHello(hello) = &packet.message else { return None };
-        let (Action::Put { name, .. } | Action::Get { name }) = &hello.action;
+        let (Action::Put { name, .. } | Action::Get { name, .. }) = &hello.action;
         let job = JobId(name.parse().ok()?);
         let (size, from, source) = match hello.action {
             Action::Put { size, resume, .. } => {
@@ -397,7 +401,7 @@ impl Node {
                 out.notify(Report::Discarded);
                 return None;
             }
-            Notification::ChangePort => return None,
+            Notification::ChangePort | Notification::Ignored(_) => return None,
             // The server lingers, in case its last message is lost.
             Notification::Done if !is_client => return None,
             Notification::Done if connection.source.is_some() => Outcome::Uploaded,

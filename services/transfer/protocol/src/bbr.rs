@@ -3,10 +3,11 @@
 //! their product, the bandwidth-delay product (BDP), in flight.
 //!
 //! This is BBR version 1. Version 2 slows down when a round trip loses 2% of its packets, and the
-//! links that this protocol targets always lose more. We differ from the draft in two ways. First,
+//! links that this protocol targets always lose more. We differ from the draft in three ways. First,
 //! segmentation offload sends a whole batch of packets (a send quantum) in one burst, so the
 //! congestion window has room for a few such batches. Second, `ProbeRTT` uses half the BDP instead
-//! of four packets (as in draft-ietf-ccwg-bbr).
+//! of four packets (as in draft-ietf-ccwg-bbr). Third, a round trip includes the time that
+//! reordered packets are late, because `RTprop` alone would measure only the luckiest packet.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -94,12 +95,15 @@ pub(crate) struct Bbr {
     aggregation_bytes: f64,
     rt_prop: Duration,
     rt_prop_stamp: Duration,
+    /// How much longer than the fastest packet others take, although they wait in no queue.
+    pub(crate) reordering_window: Duration,
     /// The total of acknowledged bytes.
     delivered: u64,
     delivered_at: Duration,
     /// The send time of the most recently acknowledged packet.
     first_sent_at: Duration,
     round: u64,
+    round_start: Duration,
     /// The round ends with the ACK of a packet sent after `delivered` reached this value.
     next_round_delivered: u64,
     /// The bandwidth that `Startup` must still exceed by 25 %, or else the pipe is full.
@@ -118,10 +122,12 @@ impl Bbr {
             aggregation_bytes: 0.0,
             rt_prop: Duration::MAX,
             rt_prop_stamp: Duration::ZERO,
+            reordering_window: Duration::ZERO,
             delivered: 0,
             delivered_at: Duration::ZERO,
             first_sent_at: Duration::ZERO,
             round: 0,
+            round_start: Duration::ZERO,
             next_round_delivered: 0,
             full_bw: 0.0,
             full_bw_count: 0,
@@ -152,9 +158,11 @@ impl Bbr {
         self.delivered += bytes;
         self.delivered_at = now;
         self.first_sent_at = newest.sent_at;
-        let is_round_start = newest.delivered >= self.next_round_delivered;
+        let is_round_start = newest.delivered >= self.next_round_delivered
+            && self.round_start + self.reordering_window <= now;
         if is_round_start {
             self.round += 1;
+            self.round_start = now;
             self.next_round_delivered = self.delivered;
         }
         // The slower of the send rate and the ACK rate, because of ACK compression.
@@ -212,7 +220,7 @@ impl Bbr {
                 self.state = State::ProbeBw(cycle_index, now);
             }
             State::ProbeBw(cycle_index, since) => {
-                let is_full_length = since + self.rt_prop < now;
+                let is_full_length = since + self.path_delay() < now;
                 let is_done = match cycle_index {
                     0 => is_full_length && in_flight >= bdp,
                     1 => is_full_length || in_flight <= bdp,
@@ -271,11 +279,16 @@ impl Bbr {
         self.btl_bw_filter.value()
     }
 
+    /// Returns the longest round trip without a queue.
+    fn path_delay(&self) -> Duration {
+        self.rt_prop.saturating_add(self.reordering_window)
+    }
+
     /// Returns the bandwidth-delay product: the bytes that fill the path without a queue.
     fn bdp(&self) -> f64 {
         match self.bandwidth() {
             0.0 => INITIAL_CWND,
-            bandwidth => bandwidth * self.rt_prop.as_secs_f64(),
+            bandwidth => bandwidth * self.path_delay().as_secs_f64(),
         }
     }
 }

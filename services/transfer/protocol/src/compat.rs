@@ -242,7 +242,10 @@ impl Sender {
             output.out.notify(Notification::Done);
             output.out.notify(Notification::Closed);
         } else if length == 0 {
-            let reason = format!("the server's buffer of {} bytes is too small", self.buffer);
+            let reason = format!(
+                "expected `a | 1 | BUFFER` with room for a header and data, but got `{}`",
+                Message::Ack { next, buffer, delimiter }.header()
+            );
             output.out.notify(Notification::Failed(reason));
         } else {
             let chunk = Chunk { start: self.done, length };
@@ -317,6 +320,10 @@ impl Receiver {
         chunk: Chunk,
         output: &mut Output<'_>,
     ) {
+        if seqno != self.next {
+            let reason = format!("its sequence number is {seqno}, but {} is expected", self.next);
+            output.out.notify(Notification::Ignored(reason));
+        }
         if seqno > self.next || seqno < self.first {
             return;
         }

@@ -40,6 +40,7 @@
 //! | `compat.rs` | the stop-and-wait protocol |
 //! | `sender.rs`, `receiver.rs` | the window, loss detection, acknowledgments |
 //! | `bbr.rs` | congestion control |
+//! | `reordering.rs` | how long to wait for a packet that was overtaken |
 //! | `mtu.rs` | path MTU discovery |
 
 mod bbr;
@@ -48,6 +49,7 @@ mod message;
 mod mtu;
 mod ranges;
 mod receiver;
+mod reordering;
 mod sender;
 
 use std::time::Duration;
@@ -56,7 +58,7 @@ use protocol::{Input, NodeId, Outbox, Protocol};
 use serde::{Deserialize, Serialize};
 
 use self::compat::Delimiter;
-pub use self::message::{Action, Attributes, ClientHello, Message, Packet, ServerHello};
+pub use self::message::{Action, Attributes, ClientHello, Message, Packet, Page, ServerHello};
 use self::mtu::MtuDiscovery;
 use self::receiver::Receiver;
 use self::sender::Sender;
@@ -124,6 +126,8 @@ pub enum Notification {
     Done,
     /// The transfer has failed.
     Failed(String),
+    /// A stop-and-wait message had no effect, for this reason.
+    Ignored(String),
     /// The received bytes are wrong, or cannot be resumed: delete them.
     Discard,
     /// The driver must send from a new port, so that a legacy server sees a new client.
@@ -423,8 +427,10 @@ impl Transfer {
     /// Repeats the handshake to resume the transfer with a server that has lost its state.
     fn restart_handshake(&mut self, output: &mut Output<'_>) {
         let Role::Client { client_hello, may_fall_back, .. } = &mut self.role else { return };
-        if let Action::Put { resume, .. } = &mut client_hello.action {
+        if let Action::Put { resume, compare, .. } = &mut client_hello.action {
             *resume = true;
+            // The server may have just found that its file differs.
+            *compare = false;
         }
         *may_fall_back = false;
         self.id = self.id.wrapping_add(1);
@@ -637,6 +643,10 @@ impl Phase {
             (Self::CompatReceiving(receiver), Start { .. }) => receiver.start(output),
             (Self::CompatReceiving(receiver), Data { seqno, chunk, .. }) => {
                 receiver.receive(now, seqno, chunk, output);
+            }
+            (Self::CompatReceiving(_), ack @ Ack { .. }) => {
+                let reason = format!("only a server sends `{}`", ack.header());
+                output.out.notify(Notification::Ignored(reason));
             }
             _ => (),
         }

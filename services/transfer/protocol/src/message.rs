@@ -2,6 +2,8 @@
 //! name, they all fit in the smallest datagram that `mtu.rs` uses. MTU probes are therefore needed
 //! only in the direction in which the file travels.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Chunk, View, compat};
@@ -18,7 +20,7 @@ pub struct Packet {
 /// The metadata of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attributes {
-    /// A directory is sent without bytes, and received as the list of its entries.
+    /// A directory is sent as a bundle of entries, and received as a list or as a [`Page`].
     pub is_directory: bool,
     /// The permission bits.
     pub mode: u32,
@@ -40,12 +42,28 @@ pub enum Action {
         attributes: Attributes,
         /// Whether to continue an earlier transfer.
         resume: bool,
+        /// Whether a server that seems to have the file may claim all its bytes. The hash then
+        /// decides, as it does after any resumption.
+        #[serde(default)]
+        compare: bool,
     },
     /// Downloads a file.
     Get {
         /// Its name at the server. The empty name is the server's directory.
         name: String,
+        /// Asks for a part of the tree below a directory, instead of the directory's list.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        page: Option<Page>,
     },
+}
+
+/// A part of a tree of files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// The name to begin at, relative to the top directory.
+    pub from: String,
+    /// The positions in the page of the entries whose bytes the client wants.
+    pub contents: Range<usize>,
 }
 
 /// The first message of the handshake, from the client.

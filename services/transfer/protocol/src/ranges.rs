@@ -35,6 +35,10 @@ impl RangeSet {
         Some(Chunk { start, length })
     }
 
+    pub(crate) fn remove(&mut self, chunk: Chunk) {
+        self.0.remove(chunk.start..chunk.start + chunk.length);
+    }
+
     /// The length of the first range.
     pub(crate) fn first_length(&self) -> u64 {
         self.0.first().map_or(0, |first| first.end - first.start)

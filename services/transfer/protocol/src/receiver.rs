@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::ranges::RangeSet;
 use crate::{Chunk, Message, Output, Record, Timer, View};
 
-/// The maximum number of ranges that are acknowledged at once. Older ones were acknowledged before.
+/// The number of the newest ranges that every acknowledgment repeats.
 const MAX_ACKED_RANGES: usize = 64;
 /// The maximum number of ranges in one message, so that it fits the smallest datagram.
 pub(crate) const MAX_RANGES_PER_ACK: usize = 16;
@@ -19,8 +19,10 @@ pub(crate) struct Receiver {
     size: u64,
     /// The received bytes of the file.
     received: RangeSet,
-    /// The received packet numbers. Duplicates, and numbers below `least_unacked`, are ignored.
+    /// The received packet numbers that the sender still waits for.
     packet_numbers: RangeSet,
+    /// The numbers that have arrived out of order since the last acknowledgment.
+    overtaken: RangeSet,
     least_unacked: u64,
     is_ack_due: bool,
     /// The length of the prefix that the driver has recorded for resumption.
@@ -42,6 +44,7 @@ impl Receiver {
             size,
             received: RangeSet::of(0, from),
             packet_numbers: RangeSet::default(),
+            overtaken: RangeSet::default(),
             least_unacked: 0,
             is_ack_due: false,
             progress: from,
@@ -64,12 +67,17 @@ impl Receiver {
         self.least_unacked = self.least_unacked.max(least_unacked);
         self.packet_numbers.remove_before(self.least_unacked);
         let fits = offset <= self.size && chunk.length <= self.size - offset;
-        let has_room = self.received.count().max(self.packet_numbers.count()) < MAX_GAPS;
-        if !fits || !has_room || packet_number < self.least_unacked {
+        let gaps = self.received.count().max(self.packet_numbers.count() + self.overtaken.count());
+        if !fits || MAX_GAPS <= gaps {
             return;
         }
-        if !self.packet_numbers.insert(packet_number, packet_number.saturating_add(1)) {
+        let next = packet_number.saturating_add(1);
+        // A packet that the sender has given up is acknowledged too, so that it learns its mistake.
+        if self.least_unacked <= packet_number && !self.packet_numbers.insert(packet_number, next) {
             return;
+        }
+        if self.packet_numbers.descending().next().is_none_or(|(_, end)| next < end) {
+            self.overtaken.insert(packet_number, next);
         }
         // Chunks overlap after the MTU has changed. Bytes that may already be hashed are not
         // rewritten.
@@ -95,7 +103,10 @@ impl Receiver {
             self.progress = self.received.prefix();
             output.out.persist(Record::Progress(self.contiguous_length()));
         }
-        let ranges = self.packet_numbers.descending().take(MAX_ACKED_RANGES).collect::<Vec<_>>();
+        let mut ranges: Vec<_> = self.packet_numbers.descending().take(MAX_ACKED_RANGES).collect();
+        let lowest = ranges.last().map_or(u64::MAX, |(start, _)| *start);
+        let overtaken = std::mem::take(&mut self.overtaken);
+        ranges.extend(overtaken.descending().filter(|(start, _)| *start < lowest));
         // The oldest ranges go first, or the sender would declare them lost.
         for ranges in ranges.chunks(MAX_RANGES_PER_ACK).rev() {
             output.send(Message::Ack { ranges: ranges.to_vec() });

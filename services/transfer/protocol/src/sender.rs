@@ -9,6 +9,7 @@ use crate::bbr::{Bbr, DeliveryState};
 use crate::mtu::MtuDiscovery;
 use crate::ranges::RangeSet;
 use crate::receiver::MAX_RANGES_PER_ACK;
+use crate::reordering::{LostPacket, Reordering};
 use crate::{Chunk, Message, Output, Timer, View};
 
 /// A packet is lost when a packet with a number this much higher is acknowledged (RFC 9002, 6.1.1).
@@ -64,6 +65,7 @@ pub(crate) struct Sender {
     pto_count: u32,
     /// `None` before the first RTT sample.
     rtt: Option<RttEstimate>,
+    reordering: Reordering,
     bbr: Bbr,
     /// The earliest time at which the pacer allows the next packet.
     next_send_at: Duration,
@@ -95,6 +97,7 @@ impl Sender {
             active_at: now,
             pto_count: 0,
             rtt: None,
+            reordering: Reordering::default(),
             bbr: Bbr::new(),
             next_send_at: now,
             rate_limit: rate_limit.map_or(f64::INFINITY, |rate_limit| rate_limit.max(1) as f64),
@@ -164,6 +167,7 @@ impl Sender {
         let mut newest = None;
         for (start, end) in ranges.iter().take(MAX_RANGES_PER_ACK) {
             let end = (*end).min(self.next_packet_number());
+            bytes += self.undo_losses(now, *start..end.min(self.least_unacked));
             for packet_number in (*start).max(self.least_unacked)..end {
                 let slot = &mut self.sent[(packet_number - self.least_unacked) as usize];
                 let Some(sent) = slot.take() else { continue };
@@ -174,6 +178,9 @@ impl Sender {
                     self.in_flight -= length;
                 }
                 self.mtu.on_ack(now, packet_number);
+                if packet_number < self.largest_acked {
+                    self.reordering.on_overtaken(now - sent.time_sent);
+                }
                 if newest.as_ref().is_none_or(|(other, _)| *other < packet_number) {
                     newest = Some((packet_number, sent));
                 }
@@ -182,11 +189,17 @@ impl Sender {
         self.active_at = now;
         self.pto_count = 0;
         if let Some((packet_number, newest)) = newest {
-            self.largest_acked = self.largest_acked.max(packet_number);
+            if self.largest_acked <= packet_number {
+                self.largest_acked = packet_number;
+                self.reordering.on_largest_acked(now, now - newest.time_sent);
+            }
             self.update_rtt(now - newest.time_sent);
             self.detect_lost_packets(now);
             let is_app_limited = self.pending.count() == 0;
+            self.bbr.reordering_window = self.reordering.window();
             self.bbr.on_ack(now, bytes, &newest.delivery_state, self.in_flight, is_app_limited);
+        }
+        if bytes > 0 {
             self.send_fin(output);
         }
         if self.progress_sent_at + PROGRESS_INTERVAL <= now {
@@ -194,6 +207,19 @@ impl Sender {
             output.send(Message::Progress(self.view()));
         }
         self.transmit(now, output);
+    }
+
+    /// Takes back the loss of any packet with one of these numbers, and returns their bytes.
+    fn undo_losses(&mut self, now: Duration, numbers: Range<u64>) -> u64 {
+        let mut bytes = 0;
+        for LostPacket { chunk, time_sent } in self.reordering.take_found(numbers) {
+            self.reordering.on_overtaken(now - time_sent);
+            self.acked.insert(chunk.start, chunk.start + chunk.length);
+            self.pending.remove(chunk);
+            self.lost -= 1;
+            bytes += chunk.length;
+        }
+        bytes
     }
 
     fn update_rtt(&mut self, sample: Duration) {
@@ -209,9 +235,10 @@ impl Sender {
     /// Declares packets lost, and queues their bytes for retransmission (RFC 9002, A.10).
     fn detect_lost_packets(&mut self, now: Duration) {
         let loss_delay = self.loss_delay();
+        let is_ordered = self.reordering.window().is_zero();
         for (packet_number, slot) in (self.least_unacked..self.largest_acked).zip(&mut self.sent) {
             let is_lost = |sent: &mut SentPacket| {
-                packet_number + PACKET_THRESHOLD <= self.largest_acked
+                (is_ordered && packet_number + PACKET_THRESHOLD <= self.largest_acked)
                     || sent.time_sent + loss_delay <= now
             };
             if let Some(sent) = slot.take_if(is_lost) {
@@ -223,6 +250,8 @@ impl Sender {
                     }
                 }
                 self.mtu.on_loss(now, packet_number);
+                let SentPacket { chunk, time_sent, .. } = sent;
+                self.reordering.on_loss(packet_number, LostPacket { chunk, time_sent });
                 self.lost += 1;
             }
         }
@@ -240,7 +269,7 @@ impl Sender {
     /// acknowledged (RFC 9002, 6.1.2).
     fn loss_delay(&self) -> Duration {
         let smoothed_rtt = self.rtt.map_or(INITIAL_RTT, |rtt| rtt.smoothed_rtt);
-        (smoothed_rtt * 9 / 8).max(GRANULARITY)
+        ((smoothed_rtt + self.reordering.window()) * 9 / 8).max(GRANULARITY)
     }
 
     /// Returns when the loss detection timer expires: at the time threshold of the oldest packet,

@@ -25,7 +25,8 @@ fn step(transfer: &mut Transfer, input: Input<Transfer>) -> Vec<Packet> {
 /// responds to its first start message.
 fn lose_hellos() -> (Transfer, Packet) {
     let attributes = Attributes::default();
-    let action = Action::Put { name: "a".into(), size: 20_000, attributes, resume: false };
+    let action =
+        Action::Put { name: "a".into(), size: 20_000, attributes, resume: false, compare: false };
     let hello = ClientHello { action, overhead: 30, rate_limit: None };
     let mut client = Transfer::client(SERVER, 7, hello, true, Duration::from_secs(5));
     step(&mut client, Input::Start);

@@ -4,9 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, BufWriter, ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use chassis::telemetry::{RequestRate, ServedRequest, Span};
 use transfer_protocol::{Action, Attributes, ClientHello, Message, ServerHello, Transfer, compat};
 
 use super::Server;
+use crate::bundle::write_page;
 use crate::connection::Connection;
 use crate::content::Content;
 use crate::endpoint::{Incoming, PEER};
@@ -120,10 +120,11 @@ impl Server {
             ErrorKind::Other | ErrorKind::InvalidFilename => "INVALID_ARGUMENT",
             _ => "INTERNAL",
         };
-        self.measure(incoming).fail(status, error);
+        let reason = self.public_reason(&error.to_string());
+        self.measure(incoming).fail(status, &reason);
         let message = &incoming.packet.message;
         let peer = incoming.peer.address;
-        self.warn(&format!("rejected {} for {peer}: {error}", self.label(name(message))));
+        self.warn(&format!("rejected {} for {peer}: {reason}", self.label(name(message))));
         // A legacy client may mistake any response for an acknowledgement.
         if !matches!(message, Message::Compat(_)) {
             self.endpoint.respond(incoming, Message::ConnectionClose(error.to_string()));
@@ -136,29 +137,42 @@ impl Server {
         client_hello: &ClientHello,
     ) -> io::Result<()> {
         match &client_hello.action {
-            &Action::Put { ref name, size, attributes, resume } => {
+            &Action::Put { ref name, size, attributes, resume, compare } => {
                 let mut partial = self.new_partial(name, size, Some(attributes))?;
-                let (replaced, from) = if resume {
+                let (replaced, resumed) = if resume {
                     (self.take_over(incoming.peer.address, &partial.target), partial.resume())
                 } else {
                     (Vec::new(), 0)
                 };
-                self.check_room(size - from)?;
+                let from = if resumed == 0 && compare { partial.compare() } else { resumed };
+                // A bundle and its files are on the disk together.
+                self.check_room(size - from + if attributes.is_directory { size } else { 0 })?;
                 let content = Content::Partial(partial);
                 self.accept(incoming, content, size, attributes, from)?.replaced_clients = replaced;
-                if from > 0 {
+                if resumed > 0 {
                     let name = self.label(name);
                     let percent = 100.0 * from as f64 / size as f64;
                     self.warn(&format!("resumes {name}: {percent:.0} % of it is already on disk"));
                 }
             }
-            Action::Get { name } => match self.root.find(name)? {
+            Action::Get { name, page: Some(page) } => {
+                let (path, found) = self.root.find(name)?;
+                // Without such a directory, the page is empty.
+                let attributes = found.as_ref().map(attributes).unwrap_or_default();
+                let page = page.clone();
+                self.start_listing(incoming, attributes, move |file| {
+                    if attributes.is_directory { write_page(&path, &page, file) } else { Ok(()) }
+                });
+            }
+            Action::Get { name, page: None } => match self.root.find(name)? {
                 (_, None) => {
                     let reason = "no such file; run `ensemble transfer list` to see the files";
                     return Err(io::Error::new(ErrorKind::NotFound, reason));
                 }
                 (path, Some(found)) if found.is_dir() => {
-                    self.start_listing(incoming, path, attributes(&found));
+                    self.start_listing(incoming, attributes(&found), move |file| {
+                        Ok(serde_json::to_writer(file, &list(&path)?)?)
+                    });
                 }
                 (path, Some(_)) => {
                     let source = Source::new(open_regular(&path)?)?;
@@ -279,16 +293,11 @@ impl Server {
         size: u64,
         attributes: Option<Attributes>,
     ) -> io::Result<Partial> {
-        let limit = self.limits.size;
-        if size > limit {
-            let reason =
-                format!("the file has {size} bytes, but the limit is {limit} (TRANSFER_SIZE_MIB)");
-            return Err(io::Error::other(reason));
-        }
         let root = self.root.clone();
         let name = name.to_owned();
         let overwrite = Overwrite::Regular;
-        Partial::new(Target { root, name, size, attributes, overwrite })
+        let size_limit = self.limits.size;
+        Partial::new(Target { root, name, size, attributes, overwrite, size_limit })
     }
 
     /// Files kept for `--resume` count as free space, because the server can delete them.
@@ -333,7 +342,12 @@ impl Server {
     }
 
     /// Reads one directory at a time. Other clients retransmit their `ClientHello`.
-    fn start_listing(&mut self, incoming: &Incoming, path: PathBuf, attributes: Attributes) {
+    fn start_listing(
+        &mut self,
+        incoming: &Incoming,
+        attributes: Attributes,
+        fill: impl FnOnce(&mut BufWriter<File>) -> io::Result<()> + Send + 'static,
+    ) {
         if self.listing.is_some() {
             return;
         }
@@ -341,9 +355,10 @@ impl Server {
         let root = self.root.clone();
         let waker = self.endpoint.waker.clone();
         let write = move || {
-            let text = serde_json::to_vec(&list(&path)?)?;
-            let mut file = tempfile::tempfile_in(&root.0)?;
-            file.write_all(&text).map(|()| (file, text.len() as u64))
+            let mut file = BufWriter::new(tempfile::tempfile_in(&root.0)?);
+            fill(&mut file).and_then(|()| file.flush())?;
+            let (file, _) = file.into_parts();
+            file.metadata().map(|metadata| (file, metadata.len()))
         };
         thread::spawn(move || {
             // Fails only when the server has gone.
@@ -373,7 +388,7 @@ impl Server {
 /// The name of the file in the first message of a client.
 fn name(message: &Message) -> &str {
     if let Message::ClientHello(ClientHello { action, .. }) = message {
-        let (Action::Put { name, .. } | Action::Get { name }) = action;
+        let (Action::Put { name, .. } | Action::Get { name, .. }) = action;
         return name;
     }
     if let Message::Compat(compat::Message::Start { name, .. }) = message { name } else { "" }

@@ -49,6 +49,8 @@ With ENSEMBLE_TEXTBOOK=on, `put` sends only the stop-and-wait messages of Lab 1.
 )]
 enum Transfer {
     /// Send files and directories, preserving their permissions and modification times
+    ///
+    /// A file is skipped if the server has it with the same hash, permissions and time.
     Put {
         /// The files to send (`-` for standard input), followed by the destination as HOST:PORT,
         /// HOST:PORT/NAME or HOST:PORT/DIRECTORY/ [default: the local server]
@@ -311,7 +313,7 @@ impl Options {
         };
         let server = tokio::task::spawn_blocking(move || Addresses::resolve(&server));
         let key = match &self.key {
-            Some(file) => Some(String::from_utf8(session.read(file, command::FILE_LIMIT).await?)?),
+            Some(file) => Some(session.read_text(file).await?),
             None => session.setting("TRANSFER_KEY").filter(|key| !key.is_empty()),
         };
         let key = key.map(|key| key.trim().to_owned());
@@ -366,7 +368,8 @@ async fn run_with_progress(
             return Err(Failure::silent(INTERRUPTED));
         }
     }
-    let Summary { files, bytes, resumed_bytes, skipped, is_unverified } = working.await??;
+    let Summary { files, bytes, resumed_bytes, unchanged, skipped, is_unverified } =
+        working.await??;
     if is_unverified {
         session.progress("sent by stop-and-wait, without a hash, mode or time").await;
     }
@@ -374,11 +377,14 @@ async fn run_with_progress(
     let rate = size(((bytes - resumed_bytes) as f64 / seconds) as u64);
     let count = if files == 1 { String::new() } else { format!("{files} files, ") };
     let mut text = format!("{verb} {name}: {count}{} in {seconds:.1} s, {rate}/s", size(bytes));
-    if resumed_bytes > 0 {
+    if unchanged > 0 {
+        text += &format!(" ({unchanged} unchanged)");
+    } else if resumed_bytes > 0 {
         text += &format!(" (resumed after {})", size(resumed_bytes));
     }
     let json = json!({
-        "name": name, "files": files, "size": bytes, "resumed": resumed_bytes, "seconds": seconds
+        "name": name, "files": files, "size": bytes, "resumed": resumed_bytes,
+        "unchanged": unchanged, "seconds": seconds
     });
     session.respond(text, json).await;
     Ok(skipped)

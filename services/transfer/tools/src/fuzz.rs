@@ -54,7 +54,7 @@ fn stop_and_wait(input: &[u8]) -> Option<()> {
 
 fn put() -> Action {
     let attributes = Attributes::default();
-    Action::Put { name: "file".into(), size: FILE_BYTES, attributes, resume: false }
+    Action::Put { name: "file".into(), size: FILE_BYTES, attributes, resume: false, compare: false }
 }
 
 fn client(action: Action) -> Transfer {

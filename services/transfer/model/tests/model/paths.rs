@@ -123,3 +123,11 @@ fn two_transfers_share_a_bottleneck() {
         }
     }
 }
+
+#[test]
+fn reordering_costs_less_than_half_of_the_rate() {
+    let upload = "request n2 put 6000";
+    let steady = finish(&mut start("bottleneck=2000 latency=20", upload));
+    let varying = finish(&mut start("bottleneck=2000 latency=1 jitter=4000", upload));
+    assert!(varying < 2.0 * steady, "{varying} s instead of {steady} s");
+}
