@@ -1,5 +1,5 @@
-//! The typed client. When a node fails, the client moves on to the next one. If the node failed
-//! before responding, the client publishes the text again, so the text may arrive twice.
+//! The typed client. When a node fails, the client moves on to the next one. It doesn't send a text
+//! again that the node may have spread, because every member would then get it twice.
 
 use std::time::Duration;
 
@@ -44,11 +44,11 @@ impl Client {
     ///
     /// The key or the text is too long, the key is new and the map is full, or no node responds.
     pub async fn publish(&self, key: Option<&str>, text: &str) -> Result<Spread, CallError> {
-        let call = self.0.call(|channel, timeout| async move {
+        let send = |channel, timeout| async move {
             let message = pb::PublishRequest { key: key.map(str::to_owned), text: text.to_owned() };
             GossipServiceClient::new(channel).publish(request(message, timeout)).await
-        });
-        call.await
+        };
+        if key.is_some() { self.0.call(send).await } else { self.0.call_once(send).await }
     }
 
     /// Deletes a key, and returns like [`Self::publish`]. Returns `None` if the key is unknown to

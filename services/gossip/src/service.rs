@@ -14,7 +14,7 @@ use chassis::{
 };
 use gossip_protocol::{
     Gossip, KEY_LIMIT, MAP_LIMIT, Message, Notification, Rejection, Request, Rumor, State,
-    TEXT_LIMIT,
+    TEXT_LIMIT, TOMBSTONES_LIMIT,
 };
 use prompt::{Prompt, Words, print};
 use proto::ensemble::gossip::v1 as pb;
@@ -84,8 +84,12 @@ fn rejected(key: &str, rejection: Rejection) -> Status {
         Rejection::UnknownKey => missing(key),
         Rejection::Busy => exhausted("too many writes are spreading; retry shortly", BUSY_DELAY),
         Rejection::MapFull => Status::failed_precondition(format!(
-            "cannot add '{key}', because the map has reached its limit of {MAP_LIMIT} keys, \
-             including deleted ones; use an existing key"
+            "cannot add '{key}', because the map has reached its limit of {MAP_LIMIT} keys; delete \
+             one first"
+        )),
+        Rejection::TooManyTombstones => Status::failed_precondition(format!(
+            "cannot add '{key}', because this node has {TOMBSTONES_LIMIT} tombstones of deleted \
+             keys; they expire within seconds, except in textbook mode"
         )),
         Rejection::ClockExhausted => Status::failed_precondition(
             "a member has used the highest possible version; stop all members, then start them \
@@ -272,6 +276,11 @@ impl EffectHandler<Gossip> for Service {
             }
             Notification::HandedOver => drop(self.0.shutdown.request()),
             Notification::Learned(rumor) => self.on_learned(rumor),
+            Notification::Forgot(Rumor { deleted: true, .. }) => (),
+            // To a watcher, the value is deleted now. This fails if there are no watchers.
+            Notification::Forgot(value) => {
+                drop(self.0.learned.send(Rumor { text: "".into(), deleted: true, ..value }));
+            }
             Notification::Published(request_id, _)
             | Notification::Rejected(request_id, _)
             | Notification::Read(request_id, _) => {

@@ -19,8 +19,9 @@ use crate::labels::{self, learned, rumors_in};
 
 const LAST_WRITER: Invariant = Invariant::new(
     "Last Writer Wins",
-    "After a node receives a write to a key, it has that write or a later one. A new write is \
-     later than every write that its node already has.",
+    "After a node receives a write to a key, it has that write or a later one, until a tombstone \
+     expires. A replaced or deleted value never returns. A new write is later than every write \
+     that its node already has.",
 );
 const COMPARISON: Invariant = Invariant::new(
     "Stores Are Compared",
@@ -58,6 +59,8 @@ pub(crate) struct Invariants {
     /// The writes of the clients.
     writes: BTreeSet<Write>,
     rumors: BTreeMap<Version, Rumor>,
+    /// The writes to keys that each running node has ever stored.
+    stored: BTreeMap<NodeId, BTreeSet<Version>>,
     /// The checksum of each running node.
     checksums: BTreeMap<NodeId, u64>,
     /// Every checksum that each node has ever had. A message in flight may carry any of them.
@@ -79,13 +82,15 @@ impl Invariants {
     }
 
     pub(crate) fn on_down(&mut self, node: NodeId) {
+        self.stored.remove(&node);
         self.checksums.remove(&node);
         self.idle_periods.remove(&node);
         self.healthy.remove(&node);
     }
 
     pub(crate) fn check(&mut self, step: &Step) -> Result<(), Violation> {
-        if !learned(step.effects).is_empty() || !self.checksums.contains_key(&step.node) {
+        let forgotten = self.check_forgetting(step)?;
+        if 0 < forgotten + learned(step.effects).len() || !self.checksums.contains_key(&step.node) {
             let checksum = step.protocol.checksum();
             self.checksums.insert(step.node, checksum);
             self.past_checksums.insert((step.node, checksum));
@@ -107,6 +112,30 @@ impl Invariants {
             require!(first == rumor, INTEGRITY, "{first:?} and {rumor:?} have the same version");
         }
         Ok(())
+    }
+
+    /// Checks that only deleted values are forgotten, and that none returns. Returns how many writes
+    /// the step has forgotten.
+    fn check_forgetting(&mut self, step: &Step) -> Result<usize, Violation> {
+        let node = step.node;
+        for write in learned(step.effects).into_iter().filter(|rumor| rumor.key.is_some()) {
+            let is_new = self.stored.entry(node).or_default().insert(write.version);
+            require!(is_new, LAST_WRITER, "{} returns to {node}", labels::rumor(write));
+        }
+        let mut count = 0;
+        for effect in step.effects {
+            let Effect::Notify(Notification::Forgot(write)) = effect else { continue };
+            let label = labels::rumor(write);
+            require!(self.is_deleted(write), LAST_WRITER, "{node} forgets {label}");
+            count += 1;
+        }
+        self.counts.add("forgotten writes", count as u64);
+        Ok(count)
+    }
+
+    /// Whether a write is a tombstone, or a tombstone has followed it.
+    fn is_deleted(&self, write: &Rumor) -> bool {
+        self.rumors.range(write.version..).any(|(_, later)| later.deleted && later.key == write.key)
     }
 
     fn check_comparison(&mut self, step: &Step) -> Result<(), Violation> {
@@ -155,9 +184,11 @@ fn check_last_writer(step: &Step) -> Result<(), Violation> {
     if let Trigger::Message(_, message) = step.trigger {
         for write in rumors_in(message).into_iter().filter(|rumor| rumor.key.is_some()) {
             require!(
-                step.protocol
-                    .rumors()
-                    .any(|known| write.version <= known.version && known.key == write.key),
+                step.protocol.has_discarded(write.version)
+                    || step
+                        .protocol
+                        .rumors()
+                        .any(|known| write.version <= known.version && known.key == write.key),
                 LAST_WRITER,
                 "{node} receives {}, but keeps an older value",
                 labels::rumor(write)
@@ -199,19 +230,21 @@ pub(crate) fn check_recovery(run: &mut Run<GossipModel>) -> Result<(), Stop> {
         let is_complete = missing.is_empty() || !gossip.config().additions.swim;
         require!(is_complete, CONVERGENCE, "{node} does not see {} as alive", list(missing));
     }
-    let stores = run.cluster().nodes().map(|(node, gossip)| {
-        (node, gossip.rumors().map(|rumor| rumor.version).collect::<BTreeSet<_>>())
-    });
-    for (node, stored) in stores.collect::<Vec<_>>() {
-        let missing: Vec<_> =
-            expected.iter().filter(|rumor| !stored.contains(&rumor.version)).collect();
+    for node in run.cluster().members() {
+        let Some(gossip) = run.cluster().node(node) else { continue };
+        let stored: BTreeSet<_> = gossip.rumors().map(|rumor| rumor.version).collect();
+        let (kept, mut missing): (Vec<&Rumor>, Vec<&Rumor>) =
+            expected.iter().partition(|rumor| stored.contains(&rumor.version));
+        let kept = kept.len();
+        let is_deleted = |rumor| run.model().invariants.is_deleted(rumor);
+        missing.retain(|rumor| !(gossip.has_discarded(rumor.version) && is_deleted(*rumor)));
         if !missing.is_empty() {
             // The violation is shown at the last step, so make sure that this node takes that step.
             run.request(node, "list")?;
             run.run_for(Duration::ZERO)?;
         }
         require!(missing.is_empty(), CONVERGENCE, "{node} lacks {}", labels::rumors(missing));
-        require!(stored.len() == expected.len(), CONVERGENCE, "{node} keeps a replaced rumor");
+        require!(stored.len() == kept, CONVERGENCE, "{node} keeps a replaced rumor");
     }
     Ok(())
 }

@@ -271,6 +271,7 @@ fn response(step: &Step) -> Option<Sentence> {
                 Rejection::CatchingUp => "it is still catching up",
                 Rejection::Stopping => "it is stopping",
                 Rejection::MapFull => "its map is full",
+                Rejection::TooManyTombstones => "it has too many tombstones",
                 Rejection::UnknownKey => "it does not know the key",
                 Rejection::ClockExhausted => "its clock is exhausted",
                 Rejection::Busy => "too many of its writes are still spreading",
@@ -284,6 +285,7 @@ fn response(step: &Step) -> Option<Sentence> {
         | Notification::Up(_)
         | Notification::Down(_)
         | Notification::HandedOver
+        | Notification::Forgot(_)
         | Notification::Learned(_) => None,
     })?;
     Some(Sentence::new(text, rule))

@@ -28,7 +28,8 @@ impl Gossip {
 
     pub(crate) fn send_checksum(&self, to: NodeId, out: &mut Outbox<Self>) {
         let is_catching_up = self.is_catching_up();
-        out.send(to, Message::Checksum { checksum: self.checksum(), is_catching_up });
+        let history = self.history().clone();
+        out.send(to, Message::Checksum { checksum: self.checksum(), is_catching_up, history });
     }
 
     /// Step 2: if the checksums differ, sends all versions, so that the other node can compare. A
@@ -45,7 +46,8 @@ impl Gossip {
             let versions = self.versions().collect();
             // Nobody should rely on a node that is about to stop either.
             let is_catching_up = self.is_catching_up() || self.hand_over.is_some();
-            out.send(from, Message::Versions { versions, is_catching_up });
+            let history = self.history().clone();
+            out.send(from, Message::Versions { versions, is_catching_up, history });
         }
     }
 

@@ -36,7 +36,8 @@ impl Gossip {
         match self.group.random_member_except(&excluded).filter(|_| !owed.is_empty()) {
             Some(member) => {
                 let checksum = self.checksum();
-                out.send(member, Message::Checksum { checksum, is_catching_up: true });
+                let history = self.history().clone();
+                out.send(member, Message::Checksum { checksum, is_catching_up: true, history });
                 out.arm(Timer::HandOver, JOIN_INTERVAL);
             }
             None => self.end_hand_over(out),

@@ -17,6 +17,7 @@
 //! | `anti_entropy` | a node that has missed a rumor never gets it |
 //! | `bulk_transfer` | all members push the same rumors to a restarted node |
 //! | `catch_up`, with anti-entropy and SWIM | a restarted node serves its empty store |
+//! | `expiry`, with anti-entropy | the tombstones of deleted keys pile up |
 //! | `hand_over`, with anti-entropy | a node stops with the only copy of a write |
 //! | `membership` (SWIM) | nodes keep sending to a dead member, and never find a new one |
 //! | `reports` | a write returns before any other node has it |
@@ -33,6 +34,7 @@ mod bulk_transfer;
 mod catch_up;
 mod config;
 mod course;
+mod expiry;
 mod follow_up;
 mod group;
 mod hand_over;
@@ -61,6 +63,7 @@ use rand10::{RngExt as _, SeedableRng as _};
 use self::bulk_transfer::Pull;
 use self::catch_up::CatchUp;
 pub use self::config::{Additions, Config, Variant};
+pub use self::expiry::{History, TOMBSTONES_KEPT};
 use self::group::Group;
 use self::hand_over::HandOver;
 use self::membership::Membership;
@@ -78,9 +81,11 @@ pub use self::view::{Arrival, MemberView, View};
 
 /// The maximum number of rumors without a key. A new one replaces the oldest.
 pub const STORE_LIMIT: usize = 1_000;
-/// A node with this many keys, including deleted ones, creates no new ones. It still accepts keys
-/// that other nodes have created in the meantime, because their writes were acknowledged.
+/// A node with this many keys creates no new ones. It still accepts keys that other nodes have
+/// created in the meantime, because their writes were acknowledged.
 pub const MAP_LIMIT: usize = 1_000;
+/// A node with this many tombstones creates no new keys either.
+pub const TOMBSTONES_LIMIT: usize = 4 * TOMBSTONES_KEPT;
 /// The maximum length of a text, in bytes.
 pub const TEXT_LIMIT: usize = 1_024;
 /// The maximum length of a key, in bytes.
@@ -102,6 +107,8 @@ pub struct Gossip {
     pull: Option<Pull>,
     catch_up: Option<CatchUp>,
     hand_over: Option<HandOver>,
+    /// When some member was last seen to be away.
+    complete_since: Duration,
     reports: Reports,
     extra_copies: ExtraCopies,
     /// What the host has measured on the links.
@@ -173,7 +180,8 @@ impl Gossip {
             Variant::Demers(variation) => variation,
             Variant::Course => Variation::default(),
         };
-        let site = Site::new(variation, config.k, config.round, random.random());
+        let mut site = Site::new(variation, config.k, config.round, random.random());
+        site.store.history = config.additions.anti_entropy.then(History::default);
         let group = Group::new(config, me, peers, random.random());
         let can_catch_up = config.additions.anti_entropy && config.additions.swim;
         Self {
@@ -183,6 +191,7 @@ impl Gossip {
             pull: None,
             catch_up: can_catch_up.then(CatchUp::default),
             hand_over: None,
+            complete_since: Duration::ZERO,
             reports: Reports::default(),
             extra_copies: ExtraCopies::new(),
             links: LinkReport::default(),
@@ -220,10 +229,14 @@ impl Gossip {
             Message::Register { address } => self.group.on_register(from, address, out),
             Message::Registered => self.group.on_registered(from),
             // The rest belongs to the additions.
-            Message::Checksum { checksum, is_catching_up } => {
+            Message::Checksum { checksum, is_catching_up, history } => {
+                if checksum == self.checksum() {
+                    self.merge_history(&self.versions().collect::<Vec<_>>(), &history, out);
+                }
                 self.on_checksum(now, from, checksum, is_catching_up, out);
             }
-            Message::Versions { versions, is_catching_up } => {
+            Message::Versions { versions, is_catching_up, history } => {
+                self.merge_history(&versions, &history, out);
                 self.check_catch_up(from, &versions, is_catching_up, out);
                 self.check_hand_over(from, &versions, is_catching_up, out);
                 self.resolve_difference(now, from, versions, out);
@@ -270,6 +283,7 @@ impl Gossip {
     /// One timer serves all periodic work, so that an idle node wakes up once per period.
     fn on_period(&mut self, now: Duration, out: &mut Outbox<Self>) {
         let is_needed = self.group.on_period(out) || self.config.additions.anti_entropy;
+        self.expire_tombstones(now, out);
         self.start_anti_entropy(now, out);
         let is_joining = self.config.additions.swim && self.group.len() == 1;
         if is_needed {

@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use protocol::{Outbox, RequestId};
 
-use crate::{ForwardedRumor, Gossip, MAP_LIMIT, Notification, Rejection, Request, Rumor, Version};
+use crate::{
+    ForwardedRumor, Gossip, MAP_LIMIT, Notification, Rejection, Request, Rumor, TOMBSTONES_LIMIT,
+    Version,
+};
 
 impl Gossip {
     /// Serves a request from this node's store, so a read may return an old value.
@@ -50,12 +53,18 @@ impl Gossip {
         out: &mut Outbox<Self>,
     ) {
         let deleted = text.is_none();
-        let is_new_key = key.as_ref().is_some_and(|key| !self.site.store.has_key(key));
+        let store = &self.site.store;
+        let old = key.as_ref().map(|key| store.entry(key));
+        let is_new_key = matches!(old, Some(None));
         if is_new_key && deleted {
             return out.notify(Notification::Rejected(request_id, Rejection::UnknownKey));
         }
-        if is_new_key && self.site.store.entries().len() >= MAP_LIMIT {
+        let adds_value = !deleted && old.is_some_and(|old| old.is_none_or(|old| old.deleted));
+        if adds_value && store.live_keys() >= MAP_LIMIT {
             return out.notify(Notification::Rejected(request_id, Rejection::MapFull));
+        }
+        if is_new_key && store.tombstones >= TOMBSTONES_LIMIT {
+            return out.notify(Notification::Rejected(request_id, Rejection::TooManyTombstones));
         }
         // The write must win against every version that this node has seen, despite clock skew.
         let Some(next) = self.clock().checked_add(1) else {
@@ -65,13 +74,19 @@ impl Gossip {
             return out.notify(Notification::Rejected(request_id, Rejection::Busy));
         }
         // The wall clock orders writes whose authors are partitioned from each other.
-        let time = self.group.me().started_ms + now.as_millis() as u64;
+        let time = self.wall_clock(now);
         let me = self.group.me().node;
         let boot = self.group.me().started_ms as u32;
         let version = Version { time: time.max(next), author: me, boot };
         let rumor = Rumor { version, key, text: text.unwrap_or_default(), deleted };
         self.on_rumors(now, me, vec![ForwardedRumor { rumor, round: 0 }], out);
+        self.site.store.history.iter_mut().for_each(|history| history.add_own(version));
         self.await_reports(now, request_id, version, out);
+    }
+
+    /// Milliseconds since 1970.
+    pub(crate) fn wall_clock(&self, now: Duration) -> u64 {
+        self.group.me().started_ms + now.as_millis() as u64
     }
 
     /// The hybrid logical clock, which is our form of the paper's `Now`. It begins at the start

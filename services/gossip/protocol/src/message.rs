@@ -8,6 +8,7 @@ use bytes::Bytes;
 use protocol::{NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 
+use crate::expiry::History;
 use crate::store::{Rumor, Version};
 
 /// A message between members.
@@ -53,6 +54,9 @@ pub enum Message {
         checksum: u64,
         /// Whether the sender has yet to catch up after its start, or is about to stop.
         is_catching_up: bool,
+        /// The writes that the sender has seen.
+        #[serde(default)]
+        history: History,
     },
     /// Anti-entropy, step 2: the checksums differ, or the receiver is catching up.
     Versions {
@@ -60,6 +64,9 @@ pub enum Message {
         versions: Vec<Version>,
         /// Whether the sender has yet to catch up after its start, or is about to stop.
         is_catching_up: bool,
+        /// The writes that the sender has seen.
+        #[serde(default)]
+        history: History,
     },
     /// Anti-entropy, step 3: resolves the difference in both directions.
     PushPull {
@@ -156,6 +163,8 @@ pub enum Notification {
     HandedOver,
     /// A rumor that is new to this node.
     Learned(Rumor),
+    /// A tombstone has expired, or a value was deleted by a tombstone that this node never got.
+    Forgot(Rumor),
     /// A rumor has reached all but the slow members, or the node has stopped waiting for reports.
     Published(RequestId, Spread),
     /// A request was rejected, and has changed nothing.
@@ -173,6 +182,8 @@ pub enum Rejection {
     Stopping,
     /// The key is new, and the map has reached [`MAP_LIMIT`](crate::MAP_LIMIT).
     MapFull,
+    /// The key is new, and the node has [`TOMBSTONES_LIMIT`](crate::TOMBSTONES_LIMIT) tombstones.
+    TooManyTombstones,
     /// The key to delete has neither a value nor a tombstone.
     UnknownKey,
     /// A member has used the greatest possible time, so no write could win.

@@ -4,9 +4,9 @@
 //! highest version always wins. That rule picks each key's value, and also decides which texts
 //! (rumors without a key) to keep when there are too many.
 //!
-//! A key is never removed. Deleting a key writes a *tombstone*, a version without a value (a *death
-//! certificate* in Demers et al., 1987, section 2). If tombstones expired, a member that returns
-//! later would bring the old value back.
+//! Deleting a key writes a *tombstone*, a version without a value (a *death certificate* in Demers et
+//! al., 1987, section 2). Without it, a member that has missed the deletion would bring the old
+//! value back. Only `expiry.rs` removes one.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Values;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use protocol::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::STORE_LIMIT;
+use crate::{History, STORE_LIMIT};
 
 /// The timestamp and the author of a rumor. A process uses each timestamp once, so versions are
 /// unique.
@@ -68,6 +68,10 @@ pub(crate) struct Store {
     keys: BTreeMap<Arc<str>, Version>,
     /// The greatest timestamp that was stored.
     pub(crate) latest_time: u64,
+    /// How many of the entries are tombstones.
+    pub(crate) tombstones: usize,
+    /// `None` if tombstones never expire.
+    pub(crate) history: Option<History>,
 }
 
 impl Store {
@@ -85,23 +89,44 @@ impl Store {
             }
             return self.texts.contains_key(&version);
         };
-        if self.keys.get(key).is_some_and(|known| version < *known) {
+        if self.history.as_ref().is_some_and(|history| history.contains(version)) {
             return false;
         }
-        if let Some(replaced) = self.keys.insert(key.clone(), version) {
-            self.entries.remove(&replaced);
+        match self.keys.get(key).copied() {
+            Some(known) if version < known => {
+                self.history.iter_mut().for_each(|history| history.add_replaced(version));
+                return false;
+            }
+            Some(known) => _ = self.remove(known),
+            None => (),
         }
+        self.tombstones += usize::from(rumor.deleted);
+        self.keys.insert(key.clone(), version);
         self.entries.insert(version, rumor);
         true
+    }
+
+    /// Removes a value or a tombstone.
+    pub(crate) fn remove(&mut self, version: Version) -> Option<Rumor> {
+        let rumor = self.entries.remove(&version)?;
+        self.keys.remove(rumor.key.as_ref()?);
+        self.tombstones -= usize::from(rumor.deleted);
+        self.history.iter_mut().for_each(|history| history.add_replaced(version));
+        Some(rumor)
     }
 
     pub(crate) fn get(&self, version: Version) -> Option<&Rumor> {
         self.texts.get(&version).or_else(|| self.entries.get(&version))
     }
 
-    /// Whether a key has a value or a tombstone.
-    pub(crate) fn has_key(&self, key: &str) -> bool {
-        self.keys.contains_key(key)
+    /// The value or the tombstone of a key.
+    pub(crate) fn entry(&self, key: &str) -> Option<&Rumor> {
+        self.entries.get(self.keys.get(key)?)
+    }
+
+    /// The number of keys with a value.
+    pub(crate) fn live_keys(&self) -> usize {
+        self.entries.len() - self.tombstones
     }
 
     /// The values of the keys that begin with `prefix`, by key.

@@ -26,7 +26,7 @@ pub struct View {
     pub rumors: usize,
     /// The number of keys with a value.
     pub keys: usize,
-    /// The number of deleted keys.
+    /// The number of deleted keys whose tombstones have not expired.
     pub tombstones: usize,
     /// The checksum of all versions, in hexadecimal. Members with equal checksums have equal
     /// stores.
@@ -129,13 +129,12 @@ impl Gossip {
         let members = iter::once((self.group.me(), State::Alive)).chain(self.group.all());
         let members =
             members.map(|(id, state)| (id.node, MemberView { address: id.address.clone(), state }));
-        let tombstones = self.site.store.entries().filter(|entry| entry.deleted).count();
         View {
             is_textbook: self.config.additions == Additions::NONE,
             members: members.collect(),
             rumors: self.site.store.texts().len(),
-            keys: self.site.store.entries().len() - tombstones,
-            tombstones,
+            keys: self.site.store.live_keys(),
+            tombstones: self.site.store.tombstones,
             checksum: format!("{:016x}", self.checksum()),
             clock: self.clock(),
             latest: self.site.store.texts().rev().take(LATEST_LIMIT).cloned().collect(),

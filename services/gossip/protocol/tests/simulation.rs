@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use gossip_protocol::{
     Config, Gossip, MAP_LIMIT, MemberId, Message, Notification, Rejection, Request, Spread, State,
-    Version,
+    TOMBSTONES_KEPT, Version,
 };
 use protocol::{Input, NodeId, Outbox, Protocol as _, RequestId};
 use simulator::{FaultProfile, Simulator};
@@ -245,25 +245,68 @@ fn deleted_key_stays_deleted_when_a_removed_member_rejoins() {
     run(&mut group, 1);
     group.partition([NodeId(3)]);
     delete(&mut group, 1, "key");
-    // Neither newer keys, nor time, nor restarts remove the tombstone.
-    for number in 1..=MAP_LIMIT {
-        group.run_until(group.now() + SECOND / 50, |_, _| ());
-        publish(&mut group, 1, Some(&number.to_string()), "");
-    }
-    assert_eq!(run(&mut group, 4_000), [Rejection::MapFull]);
+    // The tombstone is pushed out, and then both nodes that have seen it restart.
+    churn(&mut group, 0..TOMBSTONES_KEPT + 100);
+    assert_eq!(run(&mut group, 4_000), []);
     for node in [1, 2].map(NodeId) {
         group.crash(node);
         group.start(node);
-        run(&mut group, 10);
+        run(&mut group, 40);
     }
-    assert_eq!(group.node(NodeId(3)).unwrap().view().keys, 1);
+    assert_eq!(group.node(NodeId(1)).unwrap().rumors().count(), 0);
+    publish(&mut group, 3, Some("written alone"), "new");
+    run(&mut group, 1);
+    assert_eq!(group.node(NodeId(3)).unwrap().view().keys, 2);
     group.heal_all_links();
-    run(&mut group, 20);
-    assert_maps(&group, MAP_LIMIT - 1, 1);
+    group.run_until(group.now() + 20 * SECOND, |_, step| {
+        let is_back =
+            |event: &_| matches!(event, Notification::Learned(rumor) if &*rumor.text == "old");
+        assert!(!step.notifications.iter().any(is_back), "at {}", step.node);
+    });
+    assert_maps(&group, 1, 0);
     publish(&mut group, 3, Some("key"), "new");
     delete(&mut group, 3, "other");
     assert_eq!(run(&mut group, 5), [Rejection::UnknownKey]);
-    assert_maps(&group, MAP_LIMIT, 0);
+    assert_maps(&group, 2, 0);
+}
+
+/// Sets and deletes these keys at node 1, and asserts that it accepts every write.
+fn churn(group: &mut Simulator<Gossip>, keys: std::ops::Range<usize>) {
+    for key in keys.map(|number| number.to_string()) {
+        publish(group, 1, Some(&key), "");
+        delete(group, 1, &key);
+        group.run_until(group.now() + SECOND / 20, |_, step| {
+            let is_rejected = |event: &_| matches!(event, Notification::Rejected(..));
+            assert!(!step.notifications.iter().any(is_rejected), "{key}");
+        });
+    }
+}
+
+#[test]
+fn deleted_keys_take_no_room_and_their_tombstones_expire() {
+    let mut group = joined_group(1, 3);
+    publish(&mut group, 2, Some("kept"), "");
+    churn(&mut group, 0..MAP_LIMIT + 200);
+    run(&mut group, 40);
+    assert_maps(&group, 1, 0);
+}
+
+#[test]
+fn tombstone_waits_for_a_member_that_has_written_the_key_alone() {
+    let mut group = group(1, 3, || 1);
+    run(&mut group, 1);
+    publish(&mut group, 1, Some("key"), "old");
+    run(&mut group, 1);
+    group.partition([NodeId(3)]);
+    publish(&mut group, 3, Some("key"), "alone");
+    run(&mut group, 10);
+    delete(&mut group, 1, "key");
+    run(&mut group, 600);
+    group.heal_all_links();
+    run(&mut group, 20);
+    assert_maps(&group, 0, 1);
+    run(&mut group, 30);
+    assert_maps(&group, 0, 0);
 }
 
 #[test]

@@ -9,8 +9,6 @@ mod monitor;
 mod rumor_checkers;
 mod textbook;
 
-use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use chassis::client::AnyNode;
@@ -40,10 +38,6 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// down. This is long enough for each member to probe every other one twice.
 const CALM_TIME: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The monitors of each run, between the end of its first client and its final operations. A watch
-/// shows only new rumors, so it must stay open until the last ones have arrived.
-static MONITORS: Mutex<BTreeMap<String, Monitors>> = Mutex::new(BTreeMap::new());
 
 /// The fault test of the group.
 pub(crate) static WORKLOAD: Workload = DEFAULT;
@@ -160,7 +154,8 @@ async fn work(mut client: Client) -> Result<(), Failure> {
         monitors.record_during(&client, operation).await;
     }
     if client.number == 0 {
-        MONITORS.lock().expect("not poisoned").insert(client.run().to_owned(), monitors);
+        // A watch shows only new rumors, so it must stay open until the last ones have arrived.
+        client.leave(monitors);
     }
     Ok(())
 }
@@ -257,7 +252,7 @@ async fn list_all(client: &Client, members: &[client::Client]) -> Vec<Vec<Rumor>
 /// After `calm_time`, waits until the members agree, all texts have arrived and no member is down,
 /// or until `timeout` has passed. Then records all keys of each member.
 async fn read_all(client: Client, calm_time: Duration, timeout: Duration) -> Result<(), Failure> {
-    let monitors = MONITORS.lock().expect("not poisoned").remove(client.run());
+    let monitors = client.take_left::<Monitors>();
     let mut monitors = monitors.ok_or_else(|| Failure::new("the first client has not finished"))?;
     let nodes = client.nodes("gossip-node");
     let members = nodes.iter().map(|node| monitor::connect(&client, node, 5 * client.deadline()));

@@ -1,6 +1,7 @@
 //! One client of a workload: it invokes operations at a steady rate and records them in the
 //! history.
 
+use std::any::Any;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -102,6 +103,17 @@ impl Client {
     /// and files, because the system may still store those of an earlier run.
     pub fn run(&self) -> &str {
         &self.recorder.run
+    }
+
+    /// Leaves a value, such as an open stream, for [`Workload::finish`](crate::Workload::finish).
+    pub fn leave(&self, value: impl Any + Send) {
+        *self.recorder.left.lock().expect("not poisoned") = Some(Box::new(value));
+    }
+
+    /// Takes the value that a client of this run has left.
+    pub fn take_left<T: Any>(&self) -> Option<T> {
+        let left = self.recorder.left.lock().expect("not poisoned").take()?;
+        left.downcast().ok().map(|value| *value)
     }
 
     /// The operations of all clients so far, so that [`Workload::finish`](crate::Workload::finish)

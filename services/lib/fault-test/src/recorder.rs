@@ -1,5 +1,6 @@
 //! Records a test's history in real time.
 
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use tokio::time::Instant;
 pub(crate) struct Recorder {
     /// An id that no other history has.
     pub(crate) run: String,
+    /// What a client has left for the final operations.
+    pub(crate) left: Mutex<Option<Box<dyn Any + Send>>>,
     /// Whether the nemesis will add and remove nodes.
     pub(crate) is_size_changing: bool,
     /// Whether the test is timing requests for a slow fault, or is about to.
@@ -28,6 +31,7 @@ impl Recorder {
     pub(crate) fn new() -> Self {
         Self {
             run: format!("{:x}", chassis::seed()),
+            left: Mutex::default(),
             is_size_changing: false,
             is_measuring_latency: AtomicBool::new(false),
             started: Instant::now(),

@@ -204,11 +204,37 @@ impl AnyNode {
         A: Send,
         F: Future<Output = Result<Response<A>, Status>> + Send,
     {
-        let policy = Policy {
-            destination: Destination::Preferred,
-            is_idempotent: true,
-            attempt_limits: limit..=limit,
-        };
+        self.call_any(limit, true, send).await
+    }
+
+    /// Like [`Self::call`], but doesn't repeat a request that a node may have executed.
+    ///
+    /// # Errors
+    ///
+    /// The request was rejected, its node failed, or no node responded before the deadline.
+    pub async fn call_once<A, F>(
+        &self,
+        send: impl Fn(Channel, Duration) -> F + Sync,
+    ) -> Result<A, CallError>
+    where
+        A: Send,
+        F: Future<Output = Result<Response<A>, Status>> + Send,
+    {
+        self.call_any(self.deadline, false, send).await
+    }
+
+    async fn call_any<A, F>(
+        &self,
+        limit: Duration,
+        is_idempotent: bool,
+        send: impl Fn(Channel, Duration) -> F + Sync,
+    ) -> Result<A, CallError>
+    where
+        A: Send,
+        F: Future<Output = Result<Response<A>, Status>> + Send,
+    {
+        let destination = Destination::Preferred;
+        let policy = Policy { destination, is_idempotent, attempt_limits: limit..=limit };
         let classify = |status: &Status| {
             if status.code() == Code::Unavailable {
                 // Behind a load balancer, a new connection may reach another process.
