@@ -61,7 +61,14 @@ impl Client {
         let deadline = self.deadline;
         let request = SentRequest::to(&self.address, PROTOCOL, method(line));
         let line = format!("{line}{}", request.line_suffix(self.accepts_context));
-        match timeout(deadline, self.exchange(&line)).await {
+        let mut received = Vec::new();
+        let result = timeout(deadline, self.exchange(&line, &mut received)).await;
+        // A response in other words, and without a newline, looks unfinished.
+        if !matches!(result, Ok(Ok(_))) && !received.trim_ascii().is_empty() && is_text(&received) {
+            request.fail("UNKNOWN", "the response has an unknown wording");
+            bail!(unexpected(&line, &String::from_utf8_lossy(&received)));
+        }
+        match result {
             Ok(Ok(response)) if response == BUSY => {
                 request.fail("RESOURCE_EXHAUSTED", "all workers are busy");
                 Ok(response)
@@ -74,22 +81,21 @@ impl Client {
             Err(_) => {
                 let reason = format!("{} did not respond in time", self.address);
                 request.fail("DEADLINE_EXCEEDED", &reason);
-                bail!("the server did not respond within {deadline:?}")
+                bail!("the server did not respond to {line:?} within {deadline:?}")
             }
         }
     }
 
-    async fn exchange(&mut self, line: &str) -> anyhow::Result<String> {
+    async fn exchange(&mut self, line: &str, received: &mut Vec<u8>) -> anyhow::Result<String> {
         self.stream.write_all(format!("{line}\n").as_bytes()).await?;
-        let mut received = Vec::new();
         loop {
-            let length = self.stream.read_buf(&mut received).await?;
-            let reason = "the server has closed the connection";
+            let length = self.stream.read_buf(received).await?;
+            let reason = format!("the server closed the connection instead of answering {line:?}");
             ensure!(length > 0, io::Error::new(ErrorKind::UnexpectedEof, reason));
-            let text = String::from_utf8_lossy(&received);
+            let text = String::from_utf8_lossy(received);
             // The newline of the previous response may arrive late.
             let text = text.trim_start();
-            if received.len() > MAX_RESPONSE_BYTES || received.contains(&0) {
+            if !is_text(received) {
                 bail!(
                     "this port belongs to another kind of server; use the client port, not the \
                      side port"
@@ -103,4 +109,14 @@ impl Client {
             }
         }
     }
+}
+
+fn is_text(response: &[u8]) -> bool {
+    response.len() <= MAX_RESPONSE_BYTES && !response.contains(&0)
+}
+
+/// Describes a response that isn't in the lab's words, which a student's server may well send.
+pub fn unexpected(request: &str, response: &str) -> String {
+    let response = response.trim().lines().next().unwrap_or_default();
+    format!("we sent {request:?} and expected `is prime` or `is not prime`, but got {response:?}")
 }

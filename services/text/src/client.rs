@@ -53,7 +53,7 @@ impl Client {
     pub async fn reverse(&self, text: &str) -> Result<String, CallError> {
         let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            fall_back(attempt.reverse(text), attempt.compat_reverse(text)).await
+            fall_back(attempt.reverse(text), attempt.compat_reverse(text), "Reverse/reverse").await
         });
         call.await
     }
@@ -66,7 +66,12 @@ impl Client {
     pub async fn split(&self, text: &str, delimiter: &str) -> Result<Vec<String>, CallError> {
         let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            fall_back(attempt.split(text, delimiter), attempt.compat_split(text, delimiter)).await
+            fall_back(
+                attempt.split(text, delimiter),
+                attempt.compat_split(text, delimiter),
+                "Split/split",
+            )
+            .await
         });
         call.await
     }
@@ -79,8 +84,12 @@ impl Client {
     pub async fn are_prime(&self, numbers: &[u64]) -> Result<Vec<bool>, CallError> {
         let call = self.servers.call_within(self.attempt_timeout, |channel, timeout| async move {
             let attempt = Attempt { channel, timeout };
-            let responses =
-                fall_back(attempt.are_prime(numbers), attempt.compat_are_prime(numbers)).await?;
+            let responses = fall_back(
+                attempt.are_prime(numbers),
+                attempt.compat_are_prime(numbers),
+                "Isprime/isprime",
+            )
+            .await?;
             let expected = numbers.len();
             let received = responses.get_ref().len();
             if received != expected {
@@ -93,13 +102,17 @@ impl Client {
     }
 }
 
-/// Awaits `call`, and then `compat_call` if the server does not implement the first.
+/// Awaits `call`, and then `compat_call` of the lab's `method` if the server does not implement the
+/// first.
 async fn fall_back<T>(
     call: impl Future<Output = Result<T, Status>>,
     compat_call: impl Future<Output = Result<T, Status>>,
+    method: &str,
 ) -> Result<Response<T>, Status> {
     match call.await {
-        Err(status) if status.code() == Code::Unimplemented => compat_call.await.map(Response::new),
+        Err(status) if status.code() == Code::Unimplemented => {
+            compat_call.await.map(Response::new).map_err(|status| compat::explain(status, method))
+        }
         result => result.map(Response::new),
     }
 }

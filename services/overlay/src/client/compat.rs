@@ -30,7 +30,13 @@ impl Client {
         let payload =
             str::from_utf8(payload).map_err(|_| unsupported("payloads that aren't UTF-8"))?;
         let message = compat::Request { payload: payload.to_owned(), hops: Vec::new() };
-        let response = self.compat.clone().forward(request(message, deadline)).await?;
+        let response = self.compat.clone().forward(request(message, deadline)).await;
+        let response = response.map_err(|status| {
+            let error = Error::from(status);
+            let Error::Unsupported(reason) = error else { return error };
+            let method = "OverlayNode/Forward as in proto/compat/overlay.proto";
+            Error::Unsupported(format!("{reason}, or give it {method}"))
+        })?;
         let result = response.into_inner().result;
         if result.is_empty() {
             let reason = "the process returned an empty result, so it is overloaded; try again";

@@ -5,7 +5,7 @@ use chassis::client::channel::is_address;
 use clap::{Parser, Subcommand};
 use command::{Certs, Check, Commands, Failure, Load, Run, Session, Usage};
 use primes::Request;
-use primes::client::Client;
+use primes::client::{Client, unexpected};
 use serde_json::json;
 
 use crate::PANEL;
@@ -80,10 +80,8 @@ impl Run for Primes {
                 Some("is prime" | "is probably prime") => true,
                 Some("is not prime") => false,
                 _ => {
-                    let first = response.lines().next().unwrap_or_default();
-                    let reason =
-                        format!("{address} sent {first:?}, which a primes server would not send");
-                    return Err(Failure::new(reason).remedy("check the address"));
+                    let reason = unexpected(&format!("{prefix}{number}"), response);
+                    return Err(Failure::new(format!("{address}: {reason}")));
                 }
             };
             let json = json!({ "number": number, "is_prime": is_prime, "response": response });

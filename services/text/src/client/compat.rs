@@ -6,14 +6,36 @@ use proto::compat::isprime_client::IsprimeClient;
 use proto::compat::reverse_client::ReverseClient;
 use proto::compat::split_client::SplitClient;
 use tokio_stream::StreamExt as _;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::Attempt;
+
+/// Says what we called and expected, because the lab leaves the names and the fields open.
+pub(super) fn explain(status: Status, method: &str) -> Status {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes explain themselves")]
+    let response = match status.code() {
+        Code::Unimplemented => "has no such method".to_owned(),
+        Code::Internal | Code::Unknown if std::error::Error::source(&status).is_none() => {
+            format!("responded with {:?}", status.message())
+        }
+        _ => return status,
+    };
+    Status::failed_precondition(format!(
+        "we called /{method}, but the server {response}; its .proto must have the names and the \
+         fields of proto/compat/text.proto, and no package"
+    ))
+}
 
 impl Attempt {
     pub(super) async fn compat_reverse(&self, text: &str) -> Result<String, Status> {
         let message = request(compat::ReverseText { text: text.into() }, self.timeout);
-        Ok(ReverseClient::new(self.channel.clone()).reverse(message).await?.into_inner().message)
+        let response = ReverseClient::new(self.channel.clone()).reverse(message).await?;
+        let reversed = response.into_inner().message;
+        // That is how a field with another number arrives.
+        if reversed.is_empty() && !text.is_empty() {
+            return Err(Status::internal("a message without text in field 1"));
+        }
+        Ok(reversed)
     }
 
     pub(super) async fn compat_split(
