@@ -7,10 +7,11 @@
 //! link changes the original. Top-level hidden files and directories may hold secrets, so hidden
 //! files and the files in hidden directories are linked instead of copied.
 
-use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf, absolute};
 use std::time::SystemTime;
+
+use fs_err::{self as fs, File};
 
 /// An entry of the user's directory is copied up to this size, in bytes.
 const ENTRY_BYTES: u64 = 4 << 20;

@@ -13,7 +13,7 @@ mod results;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use fault_test::{Fault, INTERRUPTED, Outcome};
+use fault_test::{Fault, INTERRUPTED, Outcome, StopReason};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ pub enum Input<'a> {
     /// A node has broken the protocol in a way that its lines don't show.
     Mistake(usize, Mistake),
     /// The test cannot go on for this reason, which is no fault of the node's algorithm.
-    Stop(String),
+    Stop(StopReason, String),
     /// The user has interrupted the test. The host still heals the faults and sends final reads.
     Interrupt,
     /// The test must end at once.
@@ -188,6 +188,7 @@ pub struct Host {
     is_interrupted: bool,
     /// Whether the test has ended without giving the nodes time to recover and agree.
     is_aborted: bool,
+    stop_reason: Option<StopReason>,
     /// How far the final reads had come after their previous round.
     final_progress: u64,
     first_timeout: Option<Timeout>,
@@ -235,6 +236,7 @@ impl Host {
             problems: Vec::new(),
             is_interrupted: false,
             is_aborted: false,
+            stop_reason: None,
             final_progress: 0,
             first_timeout: None,
             messages: 0,
@@ -257,16 +259,16 @@ impl Host {
             Input::Line(node, line) => self.on_line(node, line),
             Input::Exited(node, exit) => self.on_exit(node, exit),
             Input::Mistake(node, mistake) => self.fail(node, mistake),
-            Input::Stop(reason) => self.stop_early(&reason),
+            Input::Stop(kind, reason) => self.stop_early(kind, &reason),
             Input::Interrupt => self.interrupt(),
-            Input::Abort => self.abort(INTERRUPTED.to_owned()),
+            Input::Abort => self.abort(StopReason::Interrupted, INTERRUPTED.to_owned()),
         }
         self.deliver_due_messages();
         self.expire_requests();
         self.advance();
         self.deliver_due_messages();
         if let Some(limit) = self.exceeded_limit() {
-            self.stop_early(&limit);
+            self.stop_early(StopReason::SizeLimit, &limit);
         }
     }
 
@@ -309,6 +311,7 @@ impl Host {
 
     fn interrupt(&mut self) {
         self.is_interrupted = true;
+        self.stop_reason.get_or_insert(StopReason::Interrupted);
         self.report_problem(INTERRUPTED.to_owned());
         self.progress("healing all faults and checking the history; Ctrl-C skips the wait".into());
         if matches!(self.phase, Phase::Running { .. }) {
@@ -319,13 +322,14 @@ impl Host {
     }
 
     /// Ends the test because it has reached a limit.
-    pub(crate) fn stop_early(&mut self, reason: &str) {
+    pub(crate) fn stop_early(&mut self, kind: StopReason, reason: &str) {
         if !self.is_aborted {
-            self.abort(format!("the test stopped early because {reason}"));
+            self.abort(kind, format!("the test stopped early because {reason}"));
         }
     }
 
-    fn abort(&mut self, reason: String) {
+    fn abort(&mut self, kind: StopReason, reason: String) {
+        self.stop_reason.get_or_insert(kind);
         self.is_aborted = true;
         self.report_problem(reason);
         self.phase = Phase::Done;

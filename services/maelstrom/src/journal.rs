@@ -1,11 +1,11 @@
 //! The journal, which keeps the record of a run. It writes every message and its fate to
 //! `messages.jsonl`, up to a size limit, and passes all events on to the [`Recording`].
 
-use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use fault_test::TestRun;
+use fs_err::File;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;

@@ -10,6 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use anyhow::Result;
+use fault_test::StopReason;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -206,7 +207,7 @@ impl<N: Nodes> Simulation<'_, N> {
     fn count_message(&mut self, envelope: &Envelope) {
         let is_counted = matches!(envelope.from, Address::Node(_)) && !involves_client(envelope);
         if is_counted && !self.budget.take(self.now_us) {
-            self.host.stop_early(&format!(
+            self.host.stop_early(StopReason::MessageStorm, &format!(
                 "of a message storm: the nodes kept sending more than {:.0} messages per second \
                  each. The last one was:\n    {}\nLook for handlers that keep answering each \
                  other, a node that forwards what it has already seen, or a retry without a \
@@ -262,11 +263,14 @@ impl<N: Nodes> Simulation<'_, N> {
         state.inbox.push_back(event);
         state.inbox_bytes += envelope.body.len();
         if BACKLOG_MIB << 20 < state.inbox_bytes {
-            self.host.stop_early(&format!(
-                "more than {BACKLOG_MIB} MiB of messages were waiting for {}; send fewer or \
+            self.host.stop_early(
+                StopReason::MessageStorm,
+                &format!(
+                    "more than {BACKLOG_MIB} MiB of messages were waiting for {}; send fewer or \
                  smaller messages",
-                self.host.names.nodes[node]
-            ));
+                    self.host.names.nodes[node]
+                ),
+            );
         }
         Effect::Delivered(envelope)
     }

@@ -1,11 +1,11 @@
 //! A node's log: its standard error, with a timestamp on each line, in a size-limited file.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 
 use crate::mistake::excerpt;
+use fs_err::File;
 
 /// The maximum size of the file. Only the last lines are kept after that.
 const FILE_BYTES: usize = 32 << 20;

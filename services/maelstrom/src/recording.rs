@@ -7,10 +7,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use fs_err::{self as fs, File};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 

@@ -5,11 +5,13 @@
 //! program. Python and Node.js load theirs because of an environment variable, so that also works
 //! if a shell script starts them. A WebAssembly module is started by its runtime.
 
+use std::env;
 use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
+
+use fs_err as fs;
 
 const PYTHON: (&str, &str) = ("sitecustomize.py", include_str!("../runtimes/sitecustomize.py"));
 const JAVASCRIPT: (&str, &str) = ("preload.cjs", include_str!("../runtimes/preload.cjs"));

@@ -1,12 +1,12 @@
 //! One simulated run of the user's program, whose processes take their steps in [`lock_step`].
 
-use std::fs;
 use std::io::{BufRead as _, Cursor};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fault_test::{TestRun, overload};
+use fault_test::{StopReason, TestRun, overload};
+use fs_err as fs;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::cluster::Cluster;
@@ -205,7 +205,7 @@ impl Processes<'_> {
         let mut bytes = 0;
         let mut waited = Duration::ZERO;
         let mut responded_at = None;
-        let reason = loop {
+        let (kind, reason) = loop {
             let mut line = Vec::new();
             bytes += node.lines.read_until(b'\n', &mut line)?;
             if let Some(step) = StepLine::parse(&line) {
@@ -214,7 +214,7 @@ impl Processes<'_> {
                 }
                 self.cluster.record_state(now_us, index, &step)?;
                 if let Some(what) = &step.escape {
-                    break escape(&name, what);
+                    break (StopReason::Escaped, escape(&name, what));
                 }
                 self.has_extension = true;
                 node.timeout = STEP_TIMEOUT;
@@ -253,13 +253,18 @@ impl Processes<'_> {
                      services/maelstrom/OPERATIONS.md#the-simulation-protocol describes."
                 );
             }
+            // The wait has been stretched as far as it can be, and the node still gets no share.
+            if node.timeout < waited && SLOWDOWN_LIMIT < slowdown() {
+                let reason = format!("the machine was too busy to run {name}; run the test again");
+                break (StopReason::OverloadedMachine, reason);
+            }
             if node.timeout < waited {
                 let seconds = node.timeout.as_secs();
                 let what = format!("did not finish a step within {seconds} s of real time");
                 break endless_step(&name, &what, &node.input);
             }
         };
-        Ok(Some(Input::Stop(reason)))
+        Ok(Some(Input::Stop(kind, reason)))
     }
 }
 
@@ -272,18 +277,24 @@ fn escape(node: &str, what: &str) -> String {
 }
 
 /// Explains a step that doesn't end. The same code may well work in real time.
-fn endless_step(node: &str, what: &str, input: &str) -> String {
-    format!(
+fn endless_step(node: &str, what: &str, input: &str) -> (StopReason, String) {
+    let reason = format!(
         "{node} {what}. Its input was:\n    {}\nIn a simulation, no time passes and no message \
          arrives until the node waits for a message or a timer. Look for an endless loop, a loop \
          that waits by spinning, a real sleep or real I/O, or test it without --simulate.",
         excerpt(input)
-    )
+    );
+    (StopReason::EndlessStep, reason)
 }
 
 /// How much a tick counts toward a timeout. It counts less if the machine is busy, but measuring
 /// that is only worthwhile once a step is slow.
 fn weigh_tick(waited: Duration) -> Duration {
-    let slowdown = if waited < 2 * TICK { 1 } else { overload::probe() / 2 };
+    let slowdown = if waited < 2 * TICK { 1 } else { slowdown() };
     TICK / slowdown.clamp(1, SLOWDOWN_LIMIT)
+}
+
+/// How many times as long as usual a step takes on this machine right now.
+fn slowdown() -> u32 {
+    overload::probe() / 2
 }

@@ -1,10 +1,10 @@
 //! The `--textbook` option of `up` and `test`. Roles receive it as `ENSEMBLE_TEXTBOOK=on`.
 
-use std::fs::{self, DirEntry};
 use std::path::Path;
 
 use anyhow::{Result, ensure};
 use command::is_of_system;
+use fs_err::{self as fs, DirEntry};
 use system::Textbook;
 
 use super::sizes;

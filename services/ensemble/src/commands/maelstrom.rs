@@ -3,7 +3,7 @@
 mod simulate;
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use chassis::platform::StopSignal;
 use clap::{Args, Subcommand, ValueEnum as _, value_parser};
 use fault_test::{TestRun, Verdict};
+use fs_err as fs;
 use maelstrom::scaffold::{self, Language};
 use maelstrom::{Options, Progress};
 
@@ -238,7 +239,7 @@ fn claim(output: &Output) -> Result<File> {
     );
     let lock = File::create(lock).with_context(cannot_write)?;
     ensure!(
-        !matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)),
+        !matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)),
         "another test is writing to {}; wait for it, or choose another --output",
         directory.display()
     );

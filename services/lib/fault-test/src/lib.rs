@@ -49,7 +49,7 @@ pub use self::report::{html, is_report};
 pub use self::run::{Options, Progress, run};
 pub use self::schedule::{Episode, Groups, Schedule, SlowLink};
 pub use self::sizes::MinimumSize;
-pub use self::test_run::{Figure, INTERRUPTED, Outage, TestRun};
+pub use self::test_run::{Figure, INTERRUPTED, Outage, StopReason, TestRun};
 
 /// The work of one client, which ends when [`Client::next`] returns false.
 pub type Work = Pin<Box<dyn Future<Output = Result<(), Failure>> + Send>>;

@@ -5,7 +5,6 @@ mod scaling;
 mod twin;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use anyhow::{anyhow, bail};
 use chassis::client::inject::{self, Injection};
 use chassis::platform::{Signal, Usage};
 use command::{Failure, Frontend, Node};
+use fs_err as fs;
 use history::{Fault, FaultKind};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

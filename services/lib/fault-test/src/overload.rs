@@ -75,6 +75,7 @@ impl Monitor {
         let Some(evidence) = lock(&self.delays).evidence() else { return false };
         test_run.results.iter_mut().for_each(|result| result.excuse("the overload"));
         test_run.problems.push(format!("the machine was overloaded: {evidence}; {remedy}"));
+        test_run.stop_reason.get_or_insert(crate::StopReason::OverloadedMachine);
         true
     }
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::observer::{NodeEvent, NodeTimeline};
-use crate::recorder::shows_progress;
+use crate::recorder::{STALE_READ, shows_progress};
 
 /// Why a test that got a signal is inconclusive.
 pub const INTERRUPTED: &str = "the test was interrupted";
@@ -24,6 +24,8 @@ pub struct TestRun {
     pub results: Vec<CheckResult>,
     /// What the test could not do, such as a kind of fault that never took effect.
     pub problems: Vec<String>,
+    /// The first of those problems that has cut the test short or spoiled it.
+    pub stop_reason: Option<StopReason>,
     /// The nodes over time.
     pub nodes: Vec<NodeTimeline>,
     /// The events of the nodes.
@@ -46,6 +48,24 @@ pub struct TestRun {
     pub not_checked: Vec<String>,
 }
 
+/// Why a test has no verdict, for a script that must decide whether to run it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StopReason {
+    /// The user stopped it.
+    Interrupted,
+    /// The machine was too busy. The program may be fine.
+    OverloadedMachine,
+    /// A simulated node never finished a step, although it had the processor.
+    EndlessStep,
+    /// The nodes kept sending too many messages.
+    MessageStorm,
+    /// A simulated node used something that the simulation doesn't control.
+    Escaped,
+    /// The history, the network or a service was full.
+    SizeLimit,
+}
+
 /// A measurement of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figure {
@@ -57,14 +77,14 @@ pub struct Figure {
     pub unit: &'static str,
 }
 
-/// The longest time without a successful operation of any client, after one kind of fault.
+/// The longest time in which clients asked and none succeeded, after one kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Outage {
     /// The kind of the fault.
     pub kind: FaultKind,
     /// How often it took effect.
     pub count: usize,
-    /// The longest time between two successful operations, in microseconds.
+    /// The time from the first unserved request to the next success, in microseconds.
     pub longest_us: u64,
 }
 
@@ -87,6 +107,7 @@ impl TestRun {
         let is_noted = self.problems.iter().any(|problem| problem == INTERRUPTED);
         if !is_noted && timeout(SIGNAL_DELAY, interrupted).await.is_ok() {
             self.problems.push(INTERRUPTED.to_owned());
+            self.stop_reason.get_or_insert(StopReason::Interrupted);
         }
     }
 
@@ -117,6 +138,19 @@ impl TestRun {
             self.history.operations.iter().filter(|operation| shows_progress(operation));
         let mut responses: Vec<_> = succeeded.map(|operation| operation.ended_us).collect();
         responses.sort_unstable();
+        // For each operation's end, the earliest start among those that end no earlier.
+        let requests = self.history.operations.iter().filter(|request| request.name != STALE_READ);
+        let mut waits: Vec<_> =
+            requests.map(|request| (request.ended_us, request.began_us)).collect();
+        waits.sort_unstable();
+        for index in (1..waits.len()).rev() {
+            waits[index - 1].1 = waits[index - 1].1.min(waits[index].1);
+        }
+        // A time in which no client asks for anything is no outage.
+        let unserved_us = |after: u64, until: u64| {
+            let first = waits.get(waits.partition_point(|(ended_us, _)| *ended_us <= after));
+            first.map_or(0, |(_, began_us)| until.saturating_sub(after.max(*began_us)))
+        };
         let mut outages = BTreeMap::new();
         for fault in self.faults() {
             let end = fault.recovered_us.min(self.ended_us).max(fault.began_us);
@@ -124,11 +158,48 @@ impl TestRun {
             let to = responses.partition_point(|at| *at < end);
             let times = [fault.began_us].into_iter().chain(responses[from..to].iter().copied());
             let times: Vec<_> = times.chain([end]).collect();
-            let longest_us = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
+            let longest_us =
+                times.windows(2).map(|pair| unserved_us(pair[0], pair[1])).max().unwrap_or(0);
             let outage = outages.entry(fault.kind).or_insert((0, 0));
             *outage = (outage.0 + 1, longest_us.max(outage.1));
         }
         let outage = |(kind, (count, longest_us))| Outage { kind, count, longest_us };
         outages.into_iter().map(outage).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use history::{Operation, Outcome};
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn outage_begins_with_a_request_that_is_not_served() {
+        let longest_us = |requests: &[(u64, u64, bool)]| {
+            let mut run = TestRun { ended_us: 100, ..TestRun::default() };
+            run.history.faults.push(Fault::new(FaultKind::Partition, &[], 0..100));
+            for &(began_us, ended_us, has_succeeded) in requests {
+                let outcome = if has_succeeded {
+                    Outcome::Succeeded(Value::Null)
+                } else {
+                    Outcome::Failed(String::new())
+                };
+                let name = "read";
+                run.history.operations.push(Operation {
+                    client: 0,
+                    name,
+                    input: Value::Null,
+                    began_us,
+                    ended_us,
+                    outcome,
+                });
+            }
+            run.outages()[0].longest_us
+        };
+        assert_eq!(longest_us(&[(1, 2, true), (60, 61, true)]), 1);
+        assert_eq!(longest_us(&[(1, 2, true), (20, 21, false), (60, 61, true)]), 41);
+        assert_eq!(longest_us(&[(1, 2, true), (30, 61, true)]), 31);
     }
 }

@@ -80,7 +80,8 @@ impl Host {
         let test_run = TestRun { history, results, problems, nodes, events, ..TestRun::default() };
         let has_passed = test_run.verdict() == Verdict::Passed;
         let not_checked = if has_passed { nemesis::untried(&self.options) } else { Vec::new() };
-        (TestRun { figures, ended_us, not_checked, ..test_run }, lost)
+        let stop_reason = self.stop_reason;
+        (TestRun { figures, ended_us, not_checked, stop_reason, ..test_run }, lost)
     }
 
     fn check(&self, history: &History) -> Findings {

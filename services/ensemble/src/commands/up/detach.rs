@@ -32,7 +32,10 @@ pub(crate) async fn run(
     let started = Stopwatch::start();
     let log = directory.log(SUPERVISOR_NAME);
     drop(LogFile::open(log.clone())?);
-    let output = OpenOptions::new().append(true).open(&log)?;
+    let output = OpenOptions::new()
+        .append(true)
+        .open(&log)
+        .with_context(|| format!("cannot open {}", log.display()))?;
     let log_offset = output.metadata()?.len();
     let mut command = Command::new(std::env::current_exe()?);
     platform::detach_from_terminal(command.as_std_mut());

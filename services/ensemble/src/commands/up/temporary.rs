@@ -4,9 +4,10 @@
 //! start sees the marker and deletes the leftover files. The marker also ensures that this cleanup
 //! never deletes a cluster that was started without `--rm`.
 
-use std::fs::{self, File};
+use std::fs::File;
 
 use anyhow::{Context as _, Result, ensure};
+use fs_err as fs;
 
 use crate::supervisor::directory::{LOCK_FILE, PID_FILE, StateDirectory};
 use crate::supervisor::preflight;

@@ -4,12 +4,12 @@
 //! minority fall behind, and then starts the damaged node together with only that minority. A node
 //! that overlooks the damage completes a majority without the latest writes.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use command::Node;
+use fs_err as fs;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

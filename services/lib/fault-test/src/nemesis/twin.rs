@@ -4,13 +4,13 @@
 //! nemesis therefore checks for itself that the copy stops. The original is in use, so it must be
 //! the one that continues, and the test's recovery check fails if it doesn't.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use chassis::platform::Signal;
 use command::Node;
 use command::watch::identify;
+use fs_err as fs;
 use history::{CheckResult, Fault, FaultKind, Violation};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
