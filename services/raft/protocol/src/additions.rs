@@ -27,6 +27,7 @@
 //! | `bootstrap.rs` | servers that have lost their disks form a second cluster |
 //! | `strict_reconfiguration.rs` | removing a live voter while another is dead stops the cluster |
 //! | `keep_alive.rs` | a server whose messages wait behind bulk data looks dead |
+//! | `costly_entries.rs` | a server that applies a large deletion looks dead |
 //! | `link_margin.rs` | followers behind long links depose a healthy leader |
 //! | `clock.rs` | servers disagree about when a lease expires |
 //! | `suspension.rs` | a leader that was suspended expires the leases of live clients |
@@ -38,6 +39,7 @@ mod bootstrap;
 mod check_quorum;
 pub(crate) mod clock;
 mod commit_broadcast;
+mod costly_entries;
 mod fast_backtracking;
 mod fast_failover;
 pub(crate) mod forwarding;

@@ -173,6 +173,8 @@ pub struct Raft<S: StateMachine> {
     /// When the last message from a leader arrived. With lease reads, it is initially the time at
     /// which this server started.
     last_heard: Option<Duration>,
+    /// Until when the other servers may be applying a costly entry.
+    busy_until: Duration,
     /// Whether the connection to the leader broke.
     leader_disconnected: bool,
     /// The latest term with a committed entry, or the term in which this server started.

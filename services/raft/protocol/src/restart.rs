@@ -44,6 +44,7 @@ impl<S: StateMachine> Raft<S> {
             links: LinkReport::default(),
             last_heard: None,
             leader_time: (Term(0), Time(0)),
+            busy_until: Duration::ZERO,
             leader_disconnected: false,
             last_stable_term: Term(0),
             election_timeout: Duration::ZERO,

@@ -50,6 +50,12 @@ pub trait StateMachine: Clone + Debug + Default + PartialEq + Send + Sync + 'sta
         0
     }
 
+    /// Roughly how many items [`Self::apply`] would touch. The servers wait longer for each other
+    /// if it is thousands. This must be much faster than applying the entry.
+    fn work(&self, _time: Time, _command: Option<&Self::Command>) -> usize {
+        0
+    }
+
     /// When the state needs an entry even if no command arrives, for example to expire a lease.
     fn next_deadline(&self) -> Option<Time> {
         None

@@ -193,6 +193,9 @@ impl<S: StateMachine> Raft<S> {
     }
 
     fn handle_election_timeout(&mut self, out: &mut Outbox<Self>) {
+        if self.waits_for_busy_leader(out) {
+            return;
+        }
         self.set_leader(None, out);
         self.on_leader_silent();
         if !self.can_be_candidate() || self.is_blank() || self.gives_up_election() {

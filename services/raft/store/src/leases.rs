@@ -62,6 +62,12 @@ impl Leases {
         (*deadline <= time).then_some(*id)
     }
 
+    /// The leases that expire by this time.
+    pub(crate) fn expiring(&self, time: Time) -> impl Iterator<Item = LeaseId> {
+        let deadlines = self.deadlines.range(Bound::Unbounded);
+        deadlines.map_while(move |((deadline, id), ())| (*deadline <= time).then_some(*id))
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
     }

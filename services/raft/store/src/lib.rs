@@ -11,6 +11,7 @@
 //! | `leases.rs`, `sessions.rs` | leases, sessions and their deadlines |
 //! | `restore.rs` | how a backup is loaded |
 //! | `import.rs` | commands that bring their own revisions |
+//! | `work.rs` | how long an entry may take to apply |
 //! | `chunks.rs` | snapshots |
 //! | `pages.rs` | the copy-on-write map that makes a clone cheap |
 //! | `replicated.rs` | Raft's types for this state machine |
@@ -33,6 +34,7 @@ mod response;
 mod restore;
 mod sessions;
 mod transaction;
+mod work;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -380,6 +382,10 @@ impl StateMachine for Store {
         let Head { revision, compacted, .. } = self.head;
         let changes = Changes { events: batch.events, revision, compacted };
         Applied { response, change: (before != (revision, compacted)).then_some(changes) }
+    }
+
+    fn work(&self, time: Time, command: Option<&Command>) -> usize {
+        self.estimate_work(time, command)
     }
 
     fn query(&self, query: &Query, time: Time) -> StoreResponse {

@@ -29,7 +29,7 @@ impl Store {
         self.items.range(Bound::Included(&keys.start)).take_while(|(key, _)| keys.contains(key))
     }
 
-    fn count(&self, keys: &KeyRange) -> usize {
+    pub(crate) fn count(&self, keys: &KeyRange) -> usize {
         self.items.count(Bound::Included(&keys.start), keys.end_bound())
     }
 

@@ -11,6 +11,7 @@
 //! followers forever while committing nothing.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use protocol::NodeId;
 
@@ -21,11 +22,12 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn check_quorum(&mut self) -> bool {
         let now = self.now;
         let timeout = self.response_timeout() * self.backoff_factor();
+        let is_excused = self.may_be_applying();
         let Role::Leader(leader) = &mut self.role else { return false };
         // After a slow sync or a pause, the responses may still be waiting in the queue.
         let was_stalled = timeout < now - leader.last_heartbeat;
         leader.last_heartbeat = now;
-        if !self.config.check_quorum || was_stalled {
+        if !self.config.check_quorum || was_stalled || is_excused {
             return false;
         }
         let members = leader.progress.iter();
@@ -59,6 +61,7 @@ impl<S: StateMachine> Raft<S> {
 
     pub(crate) fn on_leader_heard(&mut self) {
         self.last_heard = Some(self.now);
+        self.busy_until = Duration::ZERO;
         self.leader_disconnected = false;
     }
 

@@ -15,6 +15,7 @@ use crate::{
 // All servers.
 impl<S: StateMachine> Raft<S> {
     pub(crate) fn before_entry_applied(&mut self, entry: &Entry<S>, out: &mut Outbox<Self>) {
+        self.allow_for_applying(entry);
         self.release_uncommitted(entry);
         self.schedule_commit_broadcast(out);
         self.report_committed_members(entry, out);
