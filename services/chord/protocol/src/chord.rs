@@ -241,6 +241,11 @@ impl Protocol for Chord {
         4
     }
 
+    /// A write needs every replica's disk, and may first wait for the sync that is running there.
+    fn syncs_per_request(&self) -> u32 {
+        2
+    }
+
     fn view(&self) -> View {
         let ring = self.ring.view();
         let config = self.ring.config();

@@ -98,6 +98,12 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         2
     }
 
+    /// How many syncs of one node's disk a request may have to wait for. It is zero if the protocol
+    /// can serve requests without that node's disk.
+    fn syncs_per_request(&self) -> u32 {
+        0
+    }
+
     /// Returns the current view.
     fn view(&self) -> Self::View;
 

@@ -10,6 +10,7 @@
 //!   its job. Nodes include the figure in their pings, so both sides reach this verdict.
 //! - For that verdict, a link counts as longer if its pongs keep failing to arrive. So a node that
 //!   loses messages, or stops again and again, is slow too.
+//! - If a node's replies wait for its disk, its pongs count as that much later.
 //!
 //! Pings must not wait behind a node's messages, or a busy link would look like a long one. So the
 //! host carries [`Signal`]s on a separate connection.
@@ -18,7 +19,7 @@ mod estimator;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use self::estimator::{Estimator, Lapses};
@@ -28,7 +29,11 @@ use crate::{NodeId, Protocol};
 pub const PIECE_BYTES: usize = 16 << 10;
 /// A slow node must be fast for this long before it returns, so that it doesn't flap.
 pub const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
+/// That period doubles whenever a node is slow again soon after its return, up to this limit.
+pub const LONGEST_RECOVERY_PERIOD: Duration = Duration::from_secs(160);
 
+/// A disk is as fast as the fastest of this many syncs, so one large write doesn't make it slow.
+const SYNC_SAMPLES: usize = 3;
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with more links than this pings each of them less often.
 const PINGS_PER_INTERVAL: usize = 16;
@@ -62,6 +67,9 @@ pub struct LinkReport {
     /// The recent round trip to each peer, not counting the time that messages wait in a queue. A
     /// peer that has been silent for about ten seconds is left out.
     pub round_trips: BTreeMap<NodeId, Duration>,
+    /// Whether the node should sync its disk even if it has nothing to write. Its disk makes it seem
+    /// slow, and only a new measurement can show that this has passed.
+    pub needs_sync: bool,
 }
 
 /// A message between the monitors of two nodes. Timestamps are on their author's clock.
@@ -74,7 +82,7 @@ pub enum Signal {
         /// The sender's majority round trip, or `None` if no majority responds to it.
         majority_round_trip: Option<Duration>,
     },
-    /// Responds to the ping with this timestamp.
+    /// Responds to the ping with this timestamp, less the time that the responder's disk would add.
     Pong(Duration),
     /// The receiver's messages are arriving, and the last piece has waited this long in a queue.
     Progress(Duration),
@@ -97,12 +105,17 @@ pub struct LinkMonitor {
     me: NodeId,
     extra_margin: Duration,
     round_trips_per_request: u32,
+    syncs_per_request: u32,
+    /// How long the latest syncs took.
+    syncs: VecDeque<Duration>,
     members: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Estimator>,
     /// Since when each node that is not slow yet has exceeded the tolerance.
     suspects: BTreeMap<NodeId, Duration>,
     /// When each slow node was last too slow. A verdict outlasts a broken link.
     slow: BTreeMap<NodeId, Duration>,
+    /// How long each node had to stay out the last time, and when it was last too slow then.
+    penalties: BTreeMap<NodeId, (Duration, Duration)>,
     /// This node's majority round trip when it was last too slow.
     slow_round_trip: Duration,
     /// The gaps between this node's own pings, which are the times when it wasn't running.
@@ -123,10 +136,13 @@ impl LinkMonitor {
             me,
             extra_margin,
             round_trips_per_request: 2,
+            syncs_per_request: 0,
+            syncs: VecDeque::from([Duration::ZERO; SYNC_SAMPLES]),
             members: BTreeSet::new(),
             links: BTreeMap::new(),
             suspects: BTreeMap::new(),
             slow: BTreeMap::new(),
+            penalties: BTreeMap::new(),
             slow_round_trip: Duration::ZERO,
             pauses: Lapses::default(),
             next_ping: Duration::ZERO,
@@ -178,11 +194,14 @@ impl LinkMonitor {
     /// Processes a signal from a peer.
     pub fn on_signal(&mut self, now: Duration, from: NodeId, signal: Signal) {
         let interval = self.ping_interval();
+        let disk_delay = self.disk_delay();
         let Some(link) = self.links.get_mut(&from) else { return };
         match signal {
             Signal::Ping { sent_at, majority_round_trip } => {
                 link.on_ping(now, sent_at, majority_round_trip);
-                self.outputs.push(Output::Send(from, Signal::Pong(sent_at)));
+                // An earlier timestamp makes the pong look as late as a reply would be.
+                self.outputs
+                    .push(Output::Send(from, Signal::Pong(sent_at.saturating_sub(disk_delay))));
             }
             Signal::Pong(sent_at) => {
                 let is_first = link.round_trip().is_none();
@@ -206,6 +225,12 @@ impl LinkMonitor {
             self.outputs.push(Output::Send(from, Signal::Progress(waited)));
             self.schedule_hint(now, from);
         }
+    }
+
+    /// Records how long a sync of the node's disk has taken.
+    pub fn on_sync(&mut self, duration: Duration) {
+        self.syncs.pop_front();
+        self.syncs.push_back(duration);
     }
 
     /// When the host must next call [`Self::on_tick`]. Any other call may make this earlier.
@@ -254,8 +279,15 @@ impl LinkMonitor {
             protocol.set_links(&self.report);
             self.set_members(protocol.members());
             self.round_trips_per_request = protocol.round_trips_per_request();
+            self.syncs_per_request = protocol.syncs_per_request();
         }
         is_new
+    }
+
+    /// What this node's disk adds to each round trip of a request.
+    fn disk_delay(&self) -> Duration {
+        let sync = self.syncs.iter().min().copied().unwrap_or_default();
+        sync * self.syncs_per_request / self.round_trips_per_request
     }
 
     fn ping_interval(&self) -> Duration {
@@ -293,7 +325,7 @@ impl LinkMonitor {
     fn length(&self, link: &Estimator) -> Option<Duration> {
         let lapses = link.lapses.repeated().max(self.pauses.repeated());
         let share = TOLERANCE_PER_LAPSE * f64::from(lapses);
-        Some(link.round_trip()? + self.full_tolerance().mul_f64(share))
+        Some(link.round_trip()? + self.disk_delay() + self.full_tolerance().mul_f64(share))
     }
 
     /// The links to the closest majority. Silent members are chosen last, so a distant member
@@ -312,7 +344,8 @@ impl LinkMonitor {
     /// Lapses don't count here, because a lost message should be sent again soon.
     fn margin(&self) -> Duration {
         let longest = self.majority().filter_map(Estimator::round_trip).max().unwrap_or_default();
-        let margin = longest.saturating_sub(USUAL_ROUND_TRIP) * ROUND_TRIPS_PER_MARGIN;
+        let margin =
+            (longest + self.disk_delay()).saturating_sub(USUAL_ROUND_TRIP) * ROUND_TRIPS_PER_MARGIN;
         margin.min(MARGIN_LIMIT) + self.extra_margin
     }
 
@@ -348,6 +381,8 @@ impl LinkMonitor {
             slow: slow.collect(),
             closer: if self.slow.contains_key(&self.me) { self.closer() } else { BTreeSet::new() },
             round_trips: recent.filter_map(round_trip).collect(),
+            needs_sync: too_slow.contains(&self.me)
+                && self.tolerance(self.me) / 2 < self.disk_delay(),
         };
         self.has_new_report = true;
     }
@@ -386,10 +421,20 @@ impl LinkMonitor {
         self.suspects.retain(|node, _| too_slow.contains(node));
         for node in too_slow {
             let since = *self.suspects.entry(*node).or_insert(now);
-            if since + GRACE_PERIOD <= now || self.slow.contains_key(node) {
+            if self.slow.contains_key(node) {
+                self.slow.insert(*node, now);
+            } else if since + GRACE_PERIOD <= now {
+                let earlier = self.penalties.get(node);
+                let period = earlier.map_or(RECOVERY_PERIOD, |(period, _)| 2 * *period);
+                self.penalties.insert(*node, (period.min(LONGEST_RECOVERY_PERIOD), now));
                 self.slow.insert(*node, now);
             }
         }
-        self.slow.retain(|_, last| now < *last + RECOVERY_PERIOD);
+        for (node, (_, last)) in &mut self.penalties {
+            *last = self.slow.get(node).copied().unwrap_or(*last);
+        }
+        self.slow.retain(|node, last| now < *last + self.penalties[node].0);
+        // A node is forgiven once it has done its job for twice as long as it had to stay out.
+        self.penalties.retain(|_, (period, last)| now < *last + 3 * *period);
     }
 }

@@ -116,6 +116,8 @@ pub struct Simulator<P: Protocol> {
     latencies: LiteMap<(NodeId, NodeId), Duration>,
     /// The nodes whose links all have an extra delay.
     slowdowns: BTreeMap<NodeId, Slowdown>,
+    /// The extra time that each sync of these nodes takes.
+    slow_disks: BTreeMap<NodeId, Duration>,
     /// The nodes whose links all lose messages, with the probability.
     losses: BTreeMap<NodeId, f64>,
     bandwidth: Bandwidth<P>,
@@ -198,6 +200,7 @@ impl<P: Protocol> Simulator<P> {
             partitions: BTreeSet::new(),
             latencies: LiteMap::new(),
             slowdowns: BTreeMap::new(),
+            slow_disks: BTreeMap::new(),
             losses: BTreeMap::new(),
             bandwidth: Bandwidth::default(),
             monitors: Monitors::new(seed, P::USES_HINTS),

@@ -168,11 +168,18 @@ fn draw_fault(node: &str, nodes: &[String], random: &mut StdRng) -> Vec<String> 
     }
 }
 
-/// Draws a stutter, or a delay from 10 ms to 5 s. Each order of magnitude is about equally likely.
+/// Draws a stutter, a slow disk, a relapse, or a delay from 10 ms to 5 s. Each order of magnitude of
+/// the delay is about equally likely.
 fn draw_slowdown(node: &str, random: &mut StdRng) -> String {
     if random.random_ratio(1, 5) {
         let paused = random.random_range(1_000..=4_000);
         return format!("stutter {node} {paused}ms {}ms", random.random_range(100..=1_000));
+    }
+    match random.random_range(0..8_u32) {
+        0 => return format!("slow-disk {node} {}ms", random.random_range(300..=2_000)),
+        // The node is fast for just long enough to return, unless it must stay out for longer.
+        1 => return format!("relapse {node} 7s {}s", random.random_range(12..=15)),
+        _ => (),
     }
     let shortest = 10 << random.random_range(0..9_u32);
     let delay: u64 = random.random_range(shortest..=5_000.min(2 * shortest));

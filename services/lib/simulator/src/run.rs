@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Error, Result, anyhow, ensure};
-use protocol::links::RECOVERY_PERIOD;
+use protocol::links::{LONGEST_RECOVERY_PERIOD, RECOVERY_PERIOD};
 use protocol::{NodeId, Protocol as _, RequestId};
 
 use self::host::Host;
@@ -100,6 +100,9 @@ pub struct Run<M: Model> {
     notifications: Vec<(NodeId, Notification<M>)>,
 }
 
+/// The delay of a relapsing node's links while they are slow.
+const RELAPSE_DELAY: Duration = Duration::from_millis(500);
+
 /// A fault that comes and goes.
 #[derive(Clone, Copy)]
 enum Loop {
@@ -108,6 +111,12 @@ enum Loop {
     Stutter {
         paused: Duration,
         running: Duration,
+    },
+    /// The lengths of the coming phase and of the one after it, and whether the first is slow.
+    Relapse {
+        this: Duration,
+        next: Duration,
+        is_slow: bool,
     },
 }
 
@@ -420,7 +429,7 @@ impl<M: Model> Run<M> {
         if let Some(latency) = slowest_link {
             self.advance(latency)?;
         }
-        let deadline = self.now() + 3 * RECOVERY_PERIOD;
+        let deadline = self.now() + 2 * RECOVERY_PERIOD + LONGEST_RECOVERY_PERIOD;
         while self.now() < deadline && self.has_slow_verdict() {
             self.advance(RECOVERY_PERIOD / 10)?;
         }
@@ -444,7 +453,7 @@ impl<M: Model> Run<M> {
     /// Whether a node's only fault is that it is slow or stutters, and no messages are lost.
     pub(crate) fn is_only_slow(&self, node: NodeId) -> bool {
         let is_slow = match self.loops.get(&node) {
-            Some((_, fault)) => matches!(fault, Loop::Stutter { .. }),
+            Some((_, fault)) => !matches!(fault, Loop::Crash(_)),
             None => self.cluster.is_slowed_down(node) && !self.cluster.is_paused(node),
         };
         is_slow && self.cluster.is_up(node) && !self.cluster.loses_messages()
@@ -533,7 +542,7 @@ impl<M: Model> Run<M> {
     }
 
     fn turn_loop(&mut self, node: NodeId) {
-        let (at, fault) = self.loops[&node];
+        let (at, mut fault) = self.loops[&node];
         let (time, change) = match fault {
             Loop::Crash(time) if self.cluster.is_up(node) => {
                 self.kill(node);
@@ -550,6 +559,11 @@ impl<M: Model> Run<M> {
             Loop::Stutter { paused, .. } => {
                 self.cluster.pause(node);
                 (paused, Some("is paused"))
+            }
+            Loop::Relapse { this, next, is_slow } => {
+                self.cluster.slow_down(node, RELAPSE_DELAY * u32::from(is_slow), Duration::ZERO);
+                fault = Loop::Relapse { this: next, next: this, is_slow: !is_slow };
+                (this, Some(if is_slow { "becomes slow" } else { "becomes fast" }))
             }
         };
         self.loops.insert(node, (at + time, fault));

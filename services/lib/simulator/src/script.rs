@@ -67,6 +67,10 @@ pub(crate) enum Action<'a> {
     LatencyOneWay(&'a str, &'a str, Duration),
     /// Delays all links of a node. The delay grows during the second time.
     Slow(&'a str, Duration, Duration),
+    /// Makes each sync of a node take this much longer.
+    SlowDisk(&'a str, Duration),
+    /// Slows a node's links for the first time, heals them for the second, and repeats that.
+    Relapse(&'a str, Duration, Duration),
     /// Makes all links of a node lose this percentage of their messages.
     Lossy(&'a str, u8),
     /// Kills and starts a node in turn, with this time in between.
@@ -211,6 +215,10 @@ impl<'a> Action<'a> {
             ["slow", node, delay] => Self::Slow(node, duration(delay)?, Duration::ZERO),
             ["slow", node, delay, "over", growth] => {
                 Self::Slow(node, duration(delay)?, duration(growth)?)
+            }
+            ["slow-disk", node, delay] => Self::SlowDisk(node, duration(delay)?),
+            ["relapse", node, slow, fast] => {
+                Self::Relapse(node, loop_time(slow)?, loop_time(fast)?)
             }
             ["lossy", node, percent] => {
                 let percent = percent.parse().ok().filter(|percent| *percent <= 100);

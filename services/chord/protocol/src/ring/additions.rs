@@ -15,7 +15,7 @@ impl Ring {
         self.repeat_leave();
         self.repeat_announcement(out);
         self.check_own_health(out);
-        self.keep_bad_links_open(out);
+        self.keep_measuring(out);
         self.check_slow_predecessor(out);
         self.review_detours(out);
     }

@@ -1,6 +1,6 @@
 //! Without this file, a slow node is worse than a dead one. It responds just often enough to keep
 //! its ids, but too late to renew its lease, so nobody serves its keys. A node with lossy links
-//! does the same damage, and so does one that crashes soon after every start.
+//! or a slow disk does the same damage, and so does one that crashes soon after every start.
 //!
 //! Such a node therefore steps aside: it reports that it is not a member, so its neighbors close
 //! the ring and its successor takes over its keys. It still votes, because an old group may need it
@@ -41,6 +41,8 @@ pub(super) struct State {
     reported_members: BTreeMap<Id, Duration>,
     /// The round trip to each slow peer.
     slow_peers: BTreeMap<Id, Duration>,
+    /// Whether the link monitor wants to measure the disk again.
+    needs_sync: bool,
 }
 
 impl State {
@@ -58,6 +60,7 @@ impl State {
 
     pub(super) fn set_links(&mut self, report: &LinkReport) {
         self.faster_peers = report.closer.len();
+        self.needs_sync = report.needs_sync;
         let measured = report.round_trips.keys().chain(&report.closer);
         self.measured_peers = measured.map(|node| (*node).into()).collect();
         let slow = report.round_trips.iter().filter(|(node, _)| report.slow.contains(node));
@@ -90,8 +93,12 @@ impl Ring {
         }
     }
 
-    /// The host closes idle links, and a node with bad links would then seem to be healthy.
-    pub(super) fn keep_bad_links_open(&mut self, out: &mut Outbox<Self>) {
+    /// Keeps a slow node's links and disk in use. The host closes idle links, so the node would
+    /// seem healthy, and an idle disk could never show that it is fast again.
+    pub(super) fn keep_measuring(&mut self, out: &mut Outbox<Self>) {
+        if self.aside.needs_sync && self.has_joined() {
+            out.notify(Upcall::MembershipChanged);
+        }
         if self.aside.handicap == Some(Handicap::BadLinks) {
             for peer in self.successors.clone() {
                 self.ping(&peer, out);

@@ -85,6 +85,7 @@ pub async fn drive<P: Protocol, H: EffectHandler<P>>(
         timers: Timers::new(),
         delayed: BTreeMap::new(),
         writes: WriteQueue::default(),
+        sync_began: Duration::ZERO,
         waiting_causes: VecDeque::new(),
         traces: Traces::new(links.map(|links| links.destinations.clone())),
         peer_work: PeerWork::new(links.map(|links| links.requests.clone())),
@@ -118,6 +119,7 @@ struct Driver<P: Protocol, H> {
     timers: Timers<P::Timer>,
     delayed: BTreeMap<(Duration, u64), (Input<P>, Vec<Cause>)>,
     writes: WriteQueue<P>,
+    sync_began: Duration,
     /// The causes of each effect that waits in `writes`, in the same order.
     waiting_causes: VecDeque<Vec<Cause>>,
     traces: Traces<P, H>,
@@ -157,7 +159,11 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
             }
             self.faults.wait_until_resumed().await;
             if let Some(monitor) = links.get().and_then(|links| links.monitor.as_ref()) {
-                monitor.lock().inform(&mut self.protocol);
+                let mut monitor = monitor.lock();
+                if is_synced {
+                    monitor.on_sync(self.clock.elapsed() - self.sync_began);
+                }
+                monitor.inform(&mut self.protocol);
             }
             if is_synced {
                 sync = None;
@@ -283,6 +289,7 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
     /// Begins one sync for all records so far.
     fn begin_sync(&mut self) -> Option<DiskSync> {
         let records = self.writes.begin_sync()?;
+        self.sync_began = self.clock.elapsed();
         self.traces.begin_sync();
         self.peer_work.begin_sync();
         let mut handler = self.handler.clone();

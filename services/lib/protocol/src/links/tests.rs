@@ -203,3 +203,28 @@ fn forged_signals_cause_a_limited_delay() {
     assert_eq!(node.hints_after_piece(Duration::ZERO), 1_000);
     assert_eq!(node.monitor.report().margin, MARGIN_LIMIT);
 }
+
+#[test]
+fn node_that_relapses_stays_out_for_longer_until_it_is_forgiven() {
+    let mut node = Node::new(2, Duration::ZERO);
+    let mut seconds_out_after = |healthy_seconds| {
+        node.run(healthy_seconds, &[NEAR, NEAR]);
+        assert_eq!(node.run(6, &[NEAR, FAR]).1, [3]);
+        (1..).find(|_| node.run(1, &[NEAR, NEAR]).1.is_empty()).expect("it returns")
+    };
+    assert_eq!([1, 5, 5, 100].map(&mut seconds_out_after), [11, 21, 41, 11]);
+}
+
+#[test]
+fn disk_makes_a_node_slow_only_if_every_sync_is_slow_and_requests_wait_for_it() {
+    for (syncs_per_request, syncs, is_slow) in
+        [(1, [800, 800, 800], true), (1, [800, 5, 800], false), (0, [800, 800, 800], false)]
+    {
+        let mut node = Node::new(2, Duration::ZERO);
+        node.monitor.syncs_per_request = syncs_per_request;
+        syncs.into_iter().for_each(|sync| node.monitor.on_sync(ms(sync)));
+        node.run(6, &[NEAR, NEAR]);
+        let report = node.monitor.report();
+        assert_eq!((!report.closer.is_empty(), report.needs_sync), (is_slow, is_slow), "{syncs:?}");
+    }
+}

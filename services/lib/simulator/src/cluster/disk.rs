@@ -1,16 +1,20 @@
 //! A node's disk: its unsynced records, and the effects that are waiting for them.
 
+use std::time::Duration;
+
 use protocol::{Protocol, WriteQueue};
 
 pub(super) struct Disk<P: Protocol> {
     pub(super) queue: WriteQueue<P>,
     /// The serial number and the records of the running sync.
     pub(super) sync: Option<(u64, Vec<P::Record>)>,
+    /// How long that sync takes.
+    pub(super) sync_time: Duration,
 }
 
 impl<P: Protocol> Disk<P> {
     pub(super) fn idle() -> Self {
-        Self { queue: WriteQueue::default(), sync: None }
+        Self { queue: WriteQueue::default(), sync: None, sync_time: Duration::ZERO }
     }
 
     pub(super) fn is_syncing(&self, serial: u64) -> bool {

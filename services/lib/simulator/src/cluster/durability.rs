@@ -21,7 +21,7 @@ impl<P: Protocol> Simulator<P> {
         effect: Effect<P>,
         notifications: &mut Vec<P::Notification>,
     ) {
-        let is_slow = self.profile.has_slow_disks();
+        let is_slow = self.profile.has_slow_disks() || self.slow_disks.contains_key(&node);
         let queue = &mut self.incarnation(node).disk.queue;
         let is_instant = matches!(effect, Effect::Persist(_)) && !is_slow && queue.backlog() == 0;
         let due = if is_instant { Some(effect) } else { queue.push(effect) };
@@ -33,7 +33,9 @@ impl<P: Protocol> Simulator<P> {
     /// Starts a sync of all queued records unless one is running.
     pub(super) fn begin_sync(&mut self, node: NodeId) {
         let Some(records) = self.incarnation(node).disk.queue.begin_sync() else { return };
-        let duration = self.profile.draw_sync(&mut self.random);
+        let extra = self.slow_disks.get(&node).copied().unwrap_or_default();
+        let duration = self.profile.draw_sync(&mut self.random) + extra;
+        self.incarnation(node).disk.sync_time = duration;
         let serial = self.next_serial();
         self.trace_fault(node, format_args!("syncs {} records in {duration:?}", records.len()));
         self.incarnation(node).disk.sync = Some((serial, records));
@@ -47,6 +49,8 @@ impl<P: Protocol> Simulator<P> {
         let disk = &mut self.incarnation(node).disk;
         let (_, records) = disk.sync.take().expect("a sync is running");
         let (effects, writes) = disk.queue.end_sync();
+        let sync_time = disk.sync_time;
+        self.measure_sync(node, sync_time);
         let mut notifications = Vec::new();
         for record in records {
             self.perform(node, Effect::Persist(record), &mut notifications);

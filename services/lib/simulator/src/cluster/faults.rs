@@ -45,6 +45,7 @@ impl<P: Protocol> Simulator<P> {
         }
         for &node in nodes {
             self.slowdowns.remove(&node);
+            self.slow_disks.remove(&node);
             self.losses.remove(&node);
             if let Some(incarnation) = self.running_mut(node) {
                 incarnation.scheduled_crash = None;
@@ -103,6 +104,11 @@ impl<P: Protocol> Simulator<P> {
         self.slowdowns.insert(node, Slowdown { delay, since: self.now, growth });
     }
 
+    /// Makes each sync of a node take this much longer.
+    pub fn slow_down_disk(&mut self, node: NodeId, delay: Duration) {
+        self.slow_disks.insert(node, delay);
+    }
+
     /// Makes all links of a node lose messages with this probability, 0 to 1.
     pub fn set_loss(&mut self, node: NodeId, probability: f64) {
         self.losses.insert(node, probability);
@@ -115,7 +121,7 @@ impl<P: Protocol> Simulator<P> {
     }
 
     pub(crate) fn is_slowed_down(&self, node: NodeId) -> bool {
-        self.slowdowns.contains_key(&node)
+        self.slowdowns.contains_key(&node) || self.slow_disks.contains_key(&node)
     }
 
     /// Whether some link is partitioned, or belongs to a node that loses messages.

@@ -95,7 +95,13 @@ impl Monitors {
         let margin = delay();
         let round_trips = peers.iter().map(|peer| (*peer, delay())).collect();
         let mut some = || peers.iter().copied().filter(|_| random.random_ratio(1, 3)).collect();
-        LinkReport { margin, slow: some(), closer: some(), round_trips }
+        LinkReport {
+            margin,
+            slow: some(),
+            closer: some(),
+            round_trips,
+            needs_sync: margin.is_zero(),
+        }
     }
 }
 
@@ -151,6 +157,12 @@ impl<P: Protocol> Simulator<P> {
             }
             self.perform_outputs(one);
             self.perform_outputs(other);
+        }
+    }
+
+    pub(super) fn measure_sync(&mut self, node: NodeId, duration: Duration) {
+        if let Some(Node { monitor, .. }) = self.monitors.nodes.get_mut(&node) {
+            monitor.on_sync(duration);
         }
     }
 

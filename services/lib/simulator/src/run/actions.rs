@@ -58,6 +58,15 @@ impl<M: Model> Run<M> {
                 format!("Messages from {from} to {to} now take {latency:?}")
             }
             Action::Slow(name, delay, growth) => self.slow_down(name, *delay, *growth)?,
+            Action::SlowDisk(name, delay) => {
+                self.cluster.slow_down_disk(self.node(name)?, *delay);
+                format!("Each sync of {name}'s disk now takes {delay:?} longer")
+            }
+            &Action::Relapse(name, slow, fast) => {
+                let fault = Loop::Relapse { this: slow, next: fast, is_slow: true };
+                self.loops.insert(self.node(name)?, (self.now(), fault));
+                format!("{name}'s links will be slow for {slow:?} and fast for {fast:?} in turn")
+            }
             Action::Lossy(name, percent) => {
                 self.cluster.set_loss(self.node(name)?, f64::from(*percent) / 100.0);
                 format!("The network now loses {percent}% of the messages to and from {name}")
