@@ -16,7 +16,7 @@ mod traces;
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chassis::peers::{Identity, Peers, Uniqueness};
 use chassis::telemetry::Span;
@@ -48,6 +48,8 @@ use crate::storage::Storage;
 const VERSION: u32 = 4;
 /// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
+/// The ring repairs a crash within this time, so an operator gets no advice before it has passed.
+const REPAIR_TIME: Duration = Duration::from_secs(10);
 const SEED_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
@@ -86,6 +88,8 @@ struct Shared {
     metrics: Metrics,
     /// Whether the node is a member and has received its groups' keys.
     ready: signal::Sender<bool>,
+    /// Since when it has been waiting for the nodes that stored its keys.
+    awaiting_since: Mutex<Option<Instant>>,
     quitting: signal::Sender<bool>,
     leaving: signal::Sender<bool>,
     left: signal::Sender<bool>,
@@ -133,6 +137,7 @@ impl Service {
             events: chassis.events.clone(),
             shutdown: chassis.shutdown.clone(),
             ready: signal::Sender::new(false),
+            awaiting_since: Mutex::default(),
             quitting: signal::Sender::new(false),
             leaving: signal::Sender::new(false),
             left: signal::Sender::new(false),
@@ -159,6 +164,11 @@ impl Service {
     async fn waiting(self) -> Option<String> {
         let view = self.view().await.ok()?;
         let ids: Vec<_> = view.awaited.iter().map(|peer| peer.id.to_string()).collect();
+        let waited = {
+            let mut since = locked(&self.0.awaiting_since);
+            *since = (!ids.is_empty()).then(|| since.unwrap_or_else(Instant::now));
+            since.map(|since| since.elapsed()).unwrap_or_default()
+        };
         let start = advice::start("chord", "chord-node");
         let client = |command: &str| advice::client(command, &view.node.address);
         Some(match &*view.phase {
@@ -173,13 +183,17 @@ impl Service {
                 ),
             },
             "aside" => format!(
-                "has given up its ids because its links are slow or lossy, or because it keeps \
-                 restarting; it returns once it has been healthy for {RECOVERY_PERIOD:?}"
+                "has given up its ids because its links or its disk are slow, or because it keeps \
+                 restarting; it returns once it has been healthy for {RECOVERY_PERIOD:?}, or for \
+                 longer after a relapse"
             ),
             "member" if self.0.node.is_textbook && view.ready.is_none() => format!(
                 "waits for stabilization to give it a predecessor and its keys, which takes a few \
                  rounds; if a node has crashed, {start}"
             ),
+            "member" if !ids.is_empty() && waited < REPAIR_TIME => {
+                format!("waits for the nodes that stored its keys ({})", ids.join(", "))
+            }
             "member" if !ids.is_empty() => format!(
                 "waits for the nodes that stored its keys ({}); {start}, or if their disks are \
                  gone for good, see services/chord/OPERATIONS.md#failures",
@@ -307,7 +321,8 @@ impl Service {
             Event::Suspected(peer) => format!("suspects {}", describe(peer)),
             Event::SuspicionCleared(peer) => format!("no longer suspects {}", describe(peer)),
             Event::SteppedAside(Handicap::BadLinks) => {
-                "gives up its ids, because its links are slow or lose messages".to_owned()
+                "gives up its ids, because its links or its disk are slow, or it loses messages"
+                    .to_owned()
             }
             Event::SteppedAside(Handicap::CrashLoop) => {
                 "gives up its ids, because it keeps stopping soon after it starts".to_owned()

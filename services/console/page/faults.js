@@ -1,5 +1,5 @@
-// A node's fault menu (pause, partition, delay, loss and heal) and the list of its active faults. A
-// node only accepts faults if it was started with fault injection enabled.
+// A node's fault menu (pause, partition, delay, slow, loss and heal) and the list of its active
+// faults. A node only accepts faults if it was started with fault injection enabled.
 
 import { faultsUnavailable, injectFault } from "/page/control.js";
 import { byId, element, icon, patch, setText } from "/page/dom.js";
@@ -20,6 +20,7 @@ const REQUESTS = {
     min_ms: value("min"),
     max_ms: Math.max(value("min"), value("max")),
   }),
+  slow: () => ({ delay_ms: value("slow-ms"), ramp_ms: Math.round(value("ramp") * 1000) }),
   loss: () => ({ probability: value("percent") / 100 }),
 };
 
@@ -65,6 +66,7 @@ export class FaultMenu {
     this.service = node.service;
     this.hasPeers = node.has_peers;
     part("peers").parentNode.hidden = !node.has_peers;
+    part("slow-open").parentNode.hidden = !node.has_peers;
     const faults = activeFaults(node, now);
     const items = faults.map(([picture, words]) => element("li", icon(picture), ` ${words}`));
     patch(part("list"), items);

@@ -368,6 +368,9 @@ impl Service {
             ServerEvent::SteppedDown(term) => {
                 (Some((term, None)), format!("stepped down in term {}", term.0))
             }
+            ServerEvent::HandedOver(NodeId(target)) => {
+                (None, format!("hands over to node {target}, because its own links are slow"))
+            }
             ServerEvent::BecameFollower(leader, term) => (
                 Some((term, Some(leader))),
                 format!("follows node {} in term {}", leader.0, term.0),

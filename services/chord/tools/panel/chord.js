@@ -1,5 +1,5 @@
 // Chord's panel. It adds the latest lookup of any client to the drawing, and lists the nodes below
-// it. Nodes are labeled with their service names, because their ids are long.
+// it. Nodes are labeled by their ids, as in the lessons, unless the ids are too long to read.
 
 import { ring } from "./geometry.js";
 import { Details as Routing } from "./stage.js";
@@ -11,6 +11,8 @@ import { byName, clamp, list, number, place, record, text } from "/page/values.j
 export * from "./stage.js";
 
 const LOOKUPS_LIMIT = 5000;
+/** The largest ring whose ids fit into a circle. */
+const LABEL_BITS = 13;
 
 const COLUMNS = [
   "Node",
@@ -84,12 +86,13 @@ export function observe(scene, before) {
   const { history, state, chosen } = scene.app;
   const { bits, members } = ring(scene.nodes);
   const lookup = history.follow(Lookups).all.findLast(({ at }) => at <= state.at)?.lookup;
-  // A bare number would look like an id.
-  for (const { node } of members) node.label = node.service;
+  const hasShortIds = bits <= LABEL_BITS;
+  for (const { node, at } of members) node.label = hasShortIds ? `n${at}` : node.service;
   const selected = members.find(({ node }) => node.key === chosen);
   const member = selected ?? memberAt(members, lookup?.path[0]?.id) ?? members[0];
   const nameOf = (id) => {
     const service = memberAt(members, String(id))?.node.service ?? "unknown node";
+    if (hasShortIds) return `n${id} (${short(service, 22)})`;
     return `${short(service, 22)} (id ${short(String(id), 9)})`;
   };
   scene.focus = { bits, members, member, lookup, nameOf, hasFingers: Boolean(selected) };

@@ -65,6 +65,8 @@ pub enum ServerEvent {
     BecameLeader(Term),
     /// The leader of this term stepped down.
     SteppedDown(Term),
+    /// The leader is too slow, and asks this voter to take over.
+    HandedOver(NodeId),
     /// The server follows this leader.
     BecameFollower(NodeId, Term),
     /// The server lost its leader.

@@ -14,6 +14,8 @@ const INDEXES = ["commit", "match", "next"];
 const INDEX_REM = 3.2;
 /** The width of a column: for bookkeeping, for a short command, and for the longest. */
 const [NARROW_REM, COLUMN_REM, WIDE_REM] = [0.7, 3.1, 8.1];
+/** The width of one character of a command. */
+const CHARACTER_REM = 0.485;
 /** The width of a column that shows only terms. */
 const TERM_REM = 1.7;
 const DESCRIPTIONS = {
@@ -88,7 +90,7 @@ export class Log {
       const commands = views.flatMap((view) => entryAt(view, index)?.command ?? []);
       const isNarrow =
         commands.length > 0 && commands.every((command) => command === this.bookkeeping);
-      const needed = 0.4 + 0.48 * Math.max(0, ...commands.map((command) => command.length));
+      const needed = 0.4 + CHARACTER_REM * Math.max(0, ...commands.map((command) => command.length));
       const size = rem * (isNarrow ? NARROW_REM : clamp(needed, COLUMN_REM, WIDE_REM));
       return { index, isNarrow, size };
     };
@@ -177,6 +179,6 @@ function drawCell(node, { index, x, step, isNarrow }, { rowHeight, rem, hasComma
     entry && line("entry-term", hasCommands ? 0.28 : 0.5, `t${truncate(String(entry.term), 5)}`),
     entry &&
       hasCommands &&
-      line("entry-command", 0.72, truncate(entry.command, Math.floor(width / (rem * 0.46)))),
+      line("entry-command", 0.72, truncate(entry.command, Math.floor(width / rem / CHARACTER_REM))),
   );
 }

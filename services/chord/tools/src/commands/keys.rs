@@ -296,7 +296,8 @@ fn path<T>(context: &Context<'_>, result: &Reply<T>, is_wanted: bool) -> String 
         return String::new();
     }
     let mut table = Table::new(["HOP", "NODE", "REASON", "TIME"]);
-    for (number, hop) in (1..).zip(&result.path) {
+    // The node at which a lookup begins takes no hop.
+    for (number, hop) in (0..).zip(&result.path) {
         let time = match hop.latency {
             _ if !hop.responded => Cell::painted("no response", Color::Red),
             Some(latency) => format!("{:.1} ms", latency.as_secs_f64() * 1e3).into(),

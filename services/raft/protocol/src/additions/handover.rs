@@ -11,7 +11,7 @@
 
 use protocol::{NodeId, Outbox};
 
-use crate::{Message, Raft, StateMachine};
+use crate::{Message, Notification, Raft, ServerEvent, StateMachine};
 
 impl<S: StateMachine> Raft<S> {
     /// Returns the voter that this leader should hand over to, if the leader is too slow.
@@ -26,6 +26,7 @@ impl<S: StateMachine> Raft<S> {
     /// would take another slow round trip. If the target loses, the others time out as usual.
     pub(crate) fn hand_over(&mut self, target: NodeId, out: &mut Outbox<Self>) {
         out.send(target, Message::TimeoutNow { term: self.current_term });
+        out.notify(Notification::Event(ServerEvent::HandedOver(target)));
         self.become_follower(self.current_term, None, out);
     }
 }
