@@ -90,7 +90,8 @@ export class Log {
       const commands = views.flatMap((view) => entryAt(view, index)?.command ?? []);
       const isNarrow =
         commands.length > 0 && commands.every((command) => command === this.bookkeeping);
-      const needed = 0.4 + CHARACTER_REM * Math.max(0, ...commands.map((command) => command.length));
+      const needed =
+        0.4 + CHARACTER_REM * Math.max(0, ...commands.map((command) => command.length));
       const size = rem * (isNarrow ? NARROW_REM : clamp(needed, COLUMN_REM, WIDE_REM));
       return { index, isNarrow, size };
     };
