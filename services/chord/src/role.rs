@@ -25,6 +25,9 @@ use crate::service::{
 };
 use crate::storage::Storage;
 
+/// How long a node that has never been in a ring runs its rounds more often.
+const FAST_START: Duration = Duration::from_secs(2);
+
 /// The registry, which assigns ids.
 pub static REGISTRY: Role = Role {
     name: "chord-registry",
@@ -199,6 +202,7 @@ async fn node(mut chassis: Chassis) -> anyhow::Result<()> {
         additions: if is_textbook { Additions::NONE } else { Additions::ALL },
         replicas,
         stabilize_interval: node_config.settings.stabilize,
+        fast_start: FAST_START * u32::from(membership.is_none() && !is_textbook),
         rpc_timeout: node_config.settings.rpc_timeout,
         create_after,
         create_alone_after: create_after.filter(|_| awaits_calls).unwrap_or_default() / 4,

@@ -130,6 +130,7 @@ impl Model for ChordModel {
         Parameter::advanced("deadline", "Rounds before a client gives up", [1, 10, 100]),
         Parameter::advanced("timeouts", "Timeouts before a node is suspected", [1, 3, 10]),
         Parameter::advanced("create_after", "Delay before creating a ring, ms", [0, 8_000, 60_000]),
+        Parameter::advanced("fast_start", "Time of fast rounds at first, ms", [0, 0, 60_000]),
         Parameter::advanced("tombstone", "Tombstone lifetime, ms", [0, 600_000, 600_000]),
         Parameter::advanced("memory", "Space for keys, bytes", [0, MEMORY_BYTES, MEMORY_BYTES]),
         Parameter::advanced(
@@ -231,6 +232,7 @@ impl Model for ChordModel {
             additions: additions(setup),
             replicas: setup.number("replicas") as usize,
             stabilize_interval: setup.duration("stabilize"),
+            fast_start: setup.duration("fast_start") * u32::from(records.is_empty()),
             rpc_timeout: setup.duration("stabilize"),
             max_timeouts: setup.number("timeouts") as u32,
             create_after: Some(setup.duration("create_after")),

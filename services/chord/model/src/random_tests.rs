@@ -244,10 +244,11 @@ fn setup(random: &mut StdRng, changes: &str) -> String {
     let bits = one_of(random, &[5, 8, 16, 64]);
     let nodes = random.random_range(1..=7);
     let replicas = one_of(random, &[2, 2, 2, 3, 3, 4]);
+    let fast_start = if nodes % 2 == 0 { 400 } else { 0 };
     format!(
         "nodes={nodes} pool=9 random_bits={bits} replicas={replicas} stabilize=100 deadline=6 \
          timeouts=2 create_after=1000 tombstone=840 latency=1 jitter=0 warm_up=0 \
-         checkpoint=20000 check_elections=1 {changes}"
+         checkpoint=20000 check_elections=1 fast_start={fast_start} {changes}"
     )
 }
 

@@ -73,6 +73,8 @@ pub struct Config {
     /// The time between maintenance rounds, which run `stabilize`, `check_predecessor`,
     /// `fix_fingers` and anti-entropy.
     pub stabilize_interval: Duration,
+    /// For this long after its start, a node runs its rounds more often.
+    pub fast_start: Duration,
     /// The timeout for requests to other nodes. A joining node waits longer if responses are late.
     pub rpc_timeout: Duration,
     /// The number of consecutive timeouts after which a node is considered dead.
@@ -102,6 +104,7 @@ impl Config {
             additions: Additions::ALL,
             replicas: 3,
             stabilize_interval: Duration::from_millis(500),
+            fast_start: Duration::ZERO,
             rpc_timeout: Duration::from_millis(500),
             max_timeouts: 3,
             // Even a live contact may need six seconds to accept the first link.

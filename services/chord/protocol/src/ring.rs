@@ -21,6 +21,7 @@ mod calls;
 mod detours;
 mod failure_detector;
 mod fast_fingers;
+mod fast_start;
 mod finger_table;
 mod handle;
 mod interface;
@@ -239,7 +240,7 @@ impl Ring {
             }
         }
         // The jitter keeps the nodes from running their rounds in lockstep.
-        let period = self.config.stabilize_interval.mul_f64(self.random.random_range(0.9..1.1));
+        let period = self.round_interval().mul_f64(self.random.random_range(0.9..1.1));
         out.arm(RingTimer::Stabilize, period);
     }
 }

@@ -29,12 +29,14 @@ pub(super) struct Bootstrap {
     /// Identifies the ring by the identity of the node that created it.
     pub(super) ring: Option<u64>,
     pub(super) restart: Option<Restart>,
+    /// When the node ran its first round.
+    pub(super) first_round: Option<Duration>,
 }
 
 impl Bootstrap {
     pub(super) fn new(me: Id, mut contacts: Vec<Peer>, identity: u64) -> Self {
         contacts.retain(|peer| peer.id != me);
-        Self { contacts, identity, ring: None, restart: None }
+        Self { contacts, identity, ring: None, restart: None, first_round: None }
     }
 }
 
