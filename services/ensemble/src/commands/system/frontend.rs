@@ -353,15 +353,19 @@ impl Printer {
         };
         // Clears the line of the last status.
         let mut clear = "";
+        // It outlives each turn of the loop, or a Ctrl-C during a write would be lost.
+        let mut interrupted = Box::pin(ctrl_c());
         loop {
             let output = tokio::select! {
-                output = running.next() => output,
-                () = ctrl_c() => {
+                biased;
+                () = &mut interrupted => {
                     if running.interrupt() {
+                        interrupted = Box::pin(ctrl_c());
                         continue;
                     }
                     return Ok(if usage.until_ctrl_c { 0 } else { INTERRUPTED });
                 }
+                output = running.next() => output,
             };
             if !matches!(output, Some(Output::Status(_))) {
                 eprint!("{}", std::mem::take(&mut clear));
