@@ -97,7 +97,7 @@ impl Context {
             format.setting
         );
         let name = file.display().to_string();
-        let text = read_config(file).with_context(|| format!("cannot read {name}"))?;
+        let text = read_config(file)?;
         for warning in (format.warnings)(&text) {
             notify!("warning: {name}: {warning}");
         }

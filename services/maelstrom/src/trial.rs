@@ -253,15 +253,8 @@ impl Processes<'_> {
                      services/maelstrom/OPERATIONS.md#the-simulation-protocol describes."
                 );
             }
-            // The wait has been stretched as far as it can be, and the node still gets no share.
-            if node.timeout < waited && SLOWDOWN_LIMIT < slowdown() {
-                let reason = format!("the machine was too busy to run {name}; run the test again");
-                break (StopReason::OverloadedMachine, reason);
-            }
             if node.timeout < waited {
-                let seconds = node.timeout.as_secs();
-                let what = format!("did not finish a step within {seconds} s of real time");
-                break endless_step(&name, &what, &node.input);
+                break explain_timeout(&name, node.timeout, &node.input);
             }
         };
         Ok(Some(Input::Stop(kind, reason)))
@@ -274,6 +267,16 @@ fn escape(node: &str, what: &str) -> String {
          without --simulate.",
         excerpt(what)
     )
+}
+
+fn explain_timeout(node: &str, timeout: Duration, input: &str) -> (StopReason, String) {
+    // The wait has been stretched as far as it can be, and the node still gets no share.
+    if SLOWDOWN_LIMIT < slowdown() {
+        let reason = format!("the machine was too busy to run {node}; run the test again");
+        return (StopReason::OverloadedMachine, reason);
+    }
+    let what = format!("did not finish a step within {} s of real time", timeout.as_secs());
+    endless_step(node, &what, input)
 }
 
 /// Explains a step that doesn't end. The same code may well work in real time.

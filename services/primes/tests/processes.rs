@@ -245,3 +245,15 @@ async fn server_that_the_user_names_gets_no_trace_context() {
     let (_, line) = tokio::join!(caller(1).0.scope(shell.succeed("7")), serving);
     assert_eq!(line, "7\n");
 }
+
+#[tokio::test]
+async fn response_in_other_words_is_quoted_even_without_a_newline() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut client = primes::client::Client::connect(&address, DEADLINE).await.unwrap();
+    let (mut stream, _) = listener.accept().await.unwrap();
+    stream.write_all(b"Prime!").await.unwrap();
+    stream.shutdown().await.unwrap();
+    let error = client.request("7").await.unwrap_err().to_string();
+    assert_eq!(error, r#"we sent "7" and expected `is prime` or `is not prime`, but got "Prime!""#);
+}

@@ -298,7 +298,7 @@ mod tests {
             (&[("RAFT_ID", "3"), members][..], "the initial members are 1, 2"),
             (&[members], "RAFT_ID"),
             (&[("RAFT_ID", "1"), members, ("RAFT_CONFIG", "config.conf")], "set only one"),
-            (&[("RAFT_ID", "1"), ("RAFT_CONFIG", "/nowhere")], "RAFT_CONFIG: /nowhere"),
+            (&[("RAFT_ID", "1"), ("RAFT_CONFIG", "/nowhere")], "RAFT_CONFIG: cannot read /nowhere"),
             (&[("RAFT_ID", "1"), members, ("RAFT_HEARTBEAT_MS", "100")], "at least twice"),
             (&[("RAFT_ID", "1"), members, ("RAFT_ELECTION_MAX_MS", "150")], "more than"),
             (&[("RAFT_ID", "1"), members, ("RAFT_STORE_MIB", "0")], "RAFT_STORE_MIB must be at"),

@@ -307,3 +307,14 @@ async fn commands_fall_back_to_the_compat_services() {
     assert!(shell.fail("isprime 4294967303", 1).await.ends_with("up to 2147483647"));
     assert!(shell.fail("check", 1).await.contains("another kind of server"));
 }
+
+#[tokio::test]
+async fn missing_service_of_a_lab_server_is_named() {
+    let mut server = Server::bind().await;
+    server
+        .serve(tonic::transport::Server::builder().add_service(SplitServer::new(LegacyServer)))
+        .await;
+    let shell = Shell::at_endpoint(text_tools::SYSTEM.commands, &server.address());
+    let error = shell.fail("reverse a", 1).await;
+    assert!(error.contains("/Reverse/reverse") && error.contains("text.proto"), "{error}");
+}

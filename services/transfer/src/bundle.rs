@@ -1,9 +1,9 @@
 //! A bundle carries many small files and directories in one transfer, so that they share its round
-//! trips, its window and the syncs of the disk. Each entry is a line of JSON, which the file's bytes
-//! may follow.
+//! trips, its window and the syncs of the disk. Each entry is a line of JSON, which the file's
+//! bytes may follow.
 //!
-//! A *page* is a bundle in which a server describes a part of a tree. It has the hash of every small
-//! file, so the client can tell which ones differ from its own.
+//! A *page* is a bundle in which a server describes a part of a tree. It has the hash of every
+//! small file, so the client can tell which ones differ from its own.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Read as _, Write};

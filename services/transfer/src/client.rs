@@ -275,26 +275,12 @@ impl Client {
             if connection.is_address_validated {
                 self.server.choose(address);
             }
-            if let Outcome::Failed(reason) = &outcome
-                && reason.starts_with("no response")
-                && let Some(explanation) = endpoint.shared.exchange.explain(address)
-            {
+            let Outcome::Failed(reason) = outcome else { return Ok(connection) };
+            let response = endpoint.shared.exchange.explain(address);
+            if let Some(explanation) = self.explain(reason, response, &connection) {
                 bail!("{address}: {subject}: {explanation}");
             }
-            match outcome {
-                Outcome::Done => return Ok(connection),
-                Outcome::Failed(reason) if !reason.starts_with("no response") => {
-                    bail!("{address}: {subject}: {reason}")
-                }
-                Outcome::Failed(reason) if connection.is_address_validated && self.is_textbook => {
-                    bail!("{address}: {subject}: {reason}")
-                }
-                Outcome::Failed(reason) if connection.is_address_validated => {
-                    let explanation = self.explain_idle_timeout(&connection);
-                    bail!("{address}: {subject}: {reason}{explanation}")
-                }
-                Outcome::Failed(_) => content = connection.replace_content(Content::None),
-            }
+            content = connection.replace_content(Content::None);
         }
         ensure!(
             !self.is_textbook,
@@ -330,6 +316,23 @@ impl Client {
             transfer.set_idle_timeout(timeout);
         }
         Ok(transfer)
+    }
+
+    /// Explains a failure, unless the address never responded, so that the next one may be tried.
+    /// `response` describes a reply that was of no use.
+    fn explain(
+        &self,
+        reason: String,
+        response: Option<String>,
+        connection: &Connection,
+    ) -> Option<String> {
+        if !reason.starts_with("no response") {
+            return Some(reason);
+        }
+        let after_handshake = || {
+            if self.is_textbook { reason } else { reason + &self.explain_idle_timeout(connection) }
+        };
+        response.or_else(|| connection.is_address_validated.then(after_handshake))
     }
 
     /// Explains why the handshake has timed out at every address.

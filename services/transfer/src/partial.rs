@@ -174,8 +174,8 @@ impl Partial {
         Ok(Self { target, hidden: None, existing: None })
     }
 
-    /// Claims every byte if the file seems to be there already, so that the hashes decide whether it
-    /// is sent. Returns the number of bytes that are claimed.
+    /// Claims every byte if the file seems to be there already, so that the hashes decide whether
+    /// it is sent. Returns the number of bytes that are claimed.
     pub(crate) fn compare(&mut self) -> u64 {
         self.existing = self.target.open_existing();
         if self.existing.is_some() { self.target.size } else { 0 }
@@ -235,8 +235,8 @@ impl Partial {
         unpack(BufReader::new(bundle.take(top.size)), &top)
     }
 
-    /// Syncs a file, and gives it its attributes and its name. Returns the directory that the caller
-    /// must sync, unless the file was there already.
+    /// Syncs a file, and gives it its attributes and its name. Returns the directory that the
+    /// caller must sync, unless the file was there already.
     pub(crate) fn rename(mut self) -> io::Result<Option<PathBuf>> {
         self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
         let Self { target, hidden, existing: None } = self else { return Ok(None) };

@@ -259,8 +259,8 @@ impl Server {
         }
     }
 
-    /// Returns the reason for a failure as observers see it. It may begin with the name of a file in
-    /// a directory, which a server with a key hides.
+    /// Returns the reason for a failure as observers see it. It may begin with the name of a file
+    /// in a directory, which a server with a key hides.
     fn public_reason(&self, reason: &str) -> String {
         let without_name = reason.rsplit_once(": ").filter(|_| self.endpoint.shared.key.is_some());
         escape(without_name.map_or(reason, |(_, cause)| cause).as_bytes())

@@ -58,8 +58,8 @@ impl Error {
             Self::Invalid(text)
         } else if status.code() == Code::Unimplemented {
             let text = "the server does not offer this service of proto/ensemble/chord/v1: only \
-                        Ensemble's nodes store keys, and only its registry lists nodes; run `get_info` against a registry to \
-                        see the nodes' addresses";
+                        Ensemble's nodes store keys, and only its registry lists nodes; run \
+                        `get_info` against a registry to see the nodes' addresses";
             Self::Rejected(text.into())
         } else {
             Self::Rejected(text)

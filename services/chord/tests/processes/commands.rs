@@ -12,7 +12,7 @@ async fn values_are_limited_and_keys_are_listed_by_their_ids() {
     shell.succeed("save Kazan --file Cargo.toml").await;
     let found = &shell.succeed("find Kazan").await.json[0];
     assert_eq!(found["value"], include_str!("../../Cargo.toml"));
-    assert!(shell.fail("save k --file nowhere", 1).await.starts_with("nowhere: "));
+    assert!(shell.fail("save k --file nowhere", 1).await.starts_with("cannot read nowhere: "));
     let value = "x".repeat(1 << 20);
     let error = shell.fail(&format!("save Mir {value}x"), 1).await;
     assert!(error.contains("limit of 1 MiB"), "{error}");
@@ -35,7 +35,7 @@ async fn lookups_show_the_responsible_node_and_their_path() {
     let rows = moscow.text.lines().collect::<Vec<_>>();
     assert_eq!(rows[..2], [&format!("{located}, key Moscow"), ""]);
     assert!(
-        rows[3].starts_with("1    node-1 (id 24) ") && rows[3].contains("entry node"),
+        rows[3].starts_with("0    node-1 (id 24) ") && rows[3].contains("entry node"),
         "{rows:#?}"
     );
     assert!(rows[4].contains(" responsible ") && rows[4].ends_with(" ms"), "{rows:#?}");

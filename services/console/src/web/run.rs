@@ -244,9 +244,7 @@ async fn execute(
                 Output::Response(response) => {
                     let value = serde_json::from_str(response.json.get()).unwrap_or_default();
                     last = quote_large_integers(value);
-                    // The page ends each response with a line break.
-                    let text = strip(response.text.strip_suffix('\n').unwrap_or(&response.text));
-                    send(json!({ "response": last, "text": text })).await;
+                    send(json!({ "response": last, "text": page_text(&response.text) })).await;
                 }
                 Output::Progress(text) => send(json!({ "progress": text })).await,
                 Output::Status(_) => (),
@@ -282,6 +280,11 @@ async fn execute(
         trace_id,
     };
     console.state().add_action(action);
+}
+
+/// Removes the colors, and the last line break, because the page adds one to each response.
+fn page_text(text: &str) -> String {
+    strip(text.strip_suffix('\n').unwrap_or(text))
 }
 
 /// Fails the current command's span, and names the nodes that it was not given to try.

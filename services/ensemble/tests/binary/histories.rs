@@ -72,3 +72,16 @@ fn malformed_history_is_rejected_with_its_line() {
         assert!(code == Some(1) && text.contains(expected), "{second}: {text}");
     }
 }
+
+#[test]
+fn transactions_may_be_named_after_their_steps_in_a_file_from_powershell() {
+    let sandbox = Sandbox::new();
+    let history = "\u{feff}{:type :invoke, :f :write, :value [[:w 1 5]], :process 0}\r
+        {:type :fail, :f :write, :value [[:w 1 5]], :process 0}\r
+        {:type :invoke, :f :read, :value [[:r 1 nil]], :process 1}\r
+        {:type :ok, :f :read, :value [[:r 1 5]], :process 1}\r\n";
+    let bytes: Vec<_> = history.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(sandbox.path().join("h.edn"), bytes).expect("written");
+    let output = sandbox.run(&["test", "history", "--model", "rw-register", "h.edn"]);
+    assert_eq!(output.status.code(), Some(3), "it reads a failed write: {output:?}");
+}

@@ -90,3 +90,13 @@ fn raft_logs_votes_and_keys_but_no_values() {
     let output = sandbox.wait_for_output(r#"put "password""#);
     assert!(!output.contains("swordfish"), "{output}");
 }
+
+#[test]
+fn following_ends_when_its_reader_has_exited() {
+    let sandbox = Sandbox::running(&["text"]);
+    let mut command = sandbox.command(&["logs", "--follow", "text"]);
+    let mut logs = command.stdout(std::process::Stdio::piped()).spawn().expect("started");
+    let lines = BufReader::new(logs.stdout.take().expect("piped")).lines();
+    assert!(lines.map_while(Result::ok).any(|line| line.contains("serving")));
+    eventually("the command ends", || logs.try_wait().expect("a child"));
+}

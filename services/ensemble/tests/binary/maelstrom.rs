@@ -368,6 +368,9 @@ fn step_that_does_not_finish_is_explained() {
         let text = run(&sandbox, "--simulate --test-count 3", code);
         assert!(text.contains(sentence), "{text}");
         assert_eq!(text.contains("after 1 of 3 seeds"), code == INCONCLUSIVE, "{text}");
+        let reason = if script.contains("escape") { "escaped" } else { "endless-step" };
+        let expected = (code == INCONCLUSIVE).then_some(reason);
+        assert_eq!(results(&sandbox)["stop_reason"].as_str(), expected);
     }
 }
 

@@ -212,7 +212,7 @@ fn configuration_that_cannot_take_effect_is_rejected() {
     let mut sandbox = Sandbox::new();
     sandbox.write("big.json", &" ".repeat((1 << 20) + 1));
     let up = words("up --config big.json");
-    sandbox.fail_with(&up, 1, "at most 1 MiB");
+    sandbox.fail_with(&up, 1, "limit of 1 MiB");
     sandbox.fail_with(&words("up --config /dev/stdin"), 1, "needs a regular file");
     sandbox.set("OVERLAY_CONFIG", "other.json");
     sandbox.fail_with(&up, 1, "OVERLAY_CONFIG would override --config");

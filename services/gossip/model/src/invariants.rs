@@ -114,8 +114,8 @@ impl Invariants {
         Ok(())
     }
 
-    /// Checks that only deleted values are forgotten, and that none returns. Returns how many writes
-    /// the step has forgotten.
+    /// Checks that only deleted values are forgotten, and that none returns. Returns how many
+    /// writes the step has forgotten.
     fn check_forgetting(&mut self, step: &Step) -> Result<usize, Violation> {
         let node = step.node;
         for write in learned(step.effects).into_iter().filter(|rumor| rumor.key.is_some()) {

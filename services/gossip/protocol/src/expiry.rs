@@ -5,8 +5,8 @@
 //! which was away for longer brings the old value back. We don't, so a node also keeps the
 //! [`History`] of the writes that it has seen, which takes one number for each author. If a member
 //! has seen a write and no longer stores it, the write was replaced or deleted. A node that returns
-//! with such a write drops it, and no other node accepts it. This is the *causal context* of Almeida
-//! et al., *Delta State Replicated Data Types* (2018).
+//! with such a write drops it, and no other node accepts it. This is the *causal context* of
+//! Almeida et al., *Delta State Replicated Data Types* (2018).
 //!
 //! A tombstone then has one job left: to win against an earlier write that its author never saw. So
 //! it stays while some member is away and may have accepted such a write.
@@ -27,8 +27,8 @@ pub const TOMBSTONES_KEPT: usize = 5_000;
 /// The writes to keys that a node has seen, apart from those that it still stores.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {
-    /// For each process, the timestamp up to which this node has seen all its writes, and everything
-    /// that the process had seen when it made them.
+    /// For each process, the timestamp up to which this node has seen all its writes, and
+    /// everything that the process had seen when it made them.
     horizons: BTreeMap<(NodeId, u32), u64>,
     /// Later writes that have been replaced. They leave this set when their horizon reaches them.
     replaced: BTreeSet<Version>,

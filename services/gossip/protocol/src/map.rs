@@ -86,7 +86,7 @@ impl Gossip {
 
     /// Milliseconds since 1970.
     pub(crate) fn wall_clock(&self, now: Duration) -> u64 {
-        self.group.me().started_ms + now.as_millis() as u64
+        self.group.me().started_ms.saturating_add(now.as_millis() as u64)
     }
 
     /// The hybrid logical clock, which is our form of the paper's `Now`. It begins at the start

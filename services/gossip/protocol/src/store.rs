@@ -4,8 +4,8 @@
 //! highest version always wins. That rule picks each key's value, and also decides which texts
 //! (rumors without a key) to keep when there are too many.
 //!
-//! Deleting a key writes a *tombstone*, a version without a value (a *death certificate* in Demers et
-//! al., 1987, section 2). Without it, a member that has missed the deletion would bring the old
+//! Deleting a key writes a *tombstone*, a version without a value (a *death certificate* in Demers
+//! et al., 1987, section 2). Without it, a member that has missed the deletion would bring the old
 //! value back. Only `expiry.rs` removes one.
 
 use std::collections::BTreeMap;

@@ -56,8 +56,8 @@ pub fn read(source: impl Read, limit: u64) -> io::Result<String> {
     Ok(text)
 }
 
-/// Returns the lines of a line-based format with their numbers, without the white space around them.
-/// It skips blank lines, and comments, which begin with `#`.
+/// Returns the lines of a line-based format with their numbers, without the white space around
+/// them. It skips blank lines, and comments, which begin with `#`.
 pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !is_skipped(line))
 }

@@ -67,8 +67,8 @@ pub struct LinkReport {
     /// The recent round trip to each peer, not counting the time that messages wait in a queue. A
     /// peer that has been silent for about ten seconds is left out.
     pub round_trips: BTreeMap<NodeId, Duration>,
-    /// Whether the node should sync its disk even if it has nothing to write. Its disk makes it seem
-    /// slow, and only a new measurement can show that this has passed.
+    /// Whether the node should sync its disk even if it has nothing to write. Its disk makes it
+    /// seem slow, and only a new measurement can show that this has passed.
     pub needs_sync: bool,
 }
 

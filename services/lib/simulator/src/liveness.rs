@@ -168,8 +168,8 @@ fn draw_fault(node: &str, nodes: &[String], random: &mut StdRng) -> Vec<String> 
     }
 }
 
-/// Draws a stutter, a slow disk, a relapse, or a delay from 10 ms to 5 s. Each order of magnitude of
-/// the delay is about equally likely.
+/// Draws a stutter, a slow disk, a relapse, or a delay from 10 ms to 5 s. Each order of magnitude
+/// of the delay is about equally likely.
 fn draw_slowdown(node: &str, random: &mut StdRng) -> String {
     if random.random_ratio(1, 5) {
         let paused = random.random_range(1_000..=4_000);

@@ -107,8 +107,12 @@ pub(super) async fn measure(inputs: &Inputs, rounds: usize) -> anyhow::Result<Ve
     stream.add(Figure::new("largest process: peak memory", "MiB", peak));
     sections.push(stream);
 
-    let mut endless =
-        ours(&["sh", "-c", r#"while cat "$0"; do :; done"#, &lines.to_string_lossy()]);
+    let endless = ours(&["sh", "-c", r#"while cat "$0"; do :; done"#, &lines.to_string_lossy()]);
+    sections.push(requests_beside(endless, &nodes).await?);
+    Ok(sections)
+}
+
+async fn requests_beside(mut endless: Command, nodes: &Cluster<char>) -> anyhow::Result<Section> {
     let mut endless = endless.stdout(Stdio::null()).spawn()?;
     let channels = clients::connect(nodes.address('A')).await?;
     let tally = clients::send(&channels, 1, Duration::from_secs(5)).await;
@@ -117,8 +121,7 @@ pub(super) async fn measure(inputs: &Inputs, rounds: usize) -> anyhow::Result<Ve
     let mut beside = Section::new("one client's requests beside an endless result", "");
     beside.add(Figure::new("p99", "ms", tally.latency_ms([0.99])[0]));
     tally.problems().into_iter().for_each(|problems| beside.note(problems));
-    sections.push(beside);
-    Ok(sections)
+    Ok(beside)
 }
 
 fn query(address: &str, words: &[&str]) -> Command {

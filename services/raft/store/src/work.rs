@@ -1,4 +1,5 @@
-//! Estimates how many keys and events an entry touches, so that the servers can wait for each other.
+//! Estimates how many keys and events an entry touches, so that the servers can wait for each
+//! other.
 
 use raft_protocol::Time;
 

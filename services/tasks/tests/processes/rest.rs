@@ -96,6 +96,7 @@ async fn invalid_requests_get_problem_details() {
         ("POST /tasks", JSON, r#"{"cmd":"x","after":[7]}"#, 409, "after: there is no task 7"),
         ("POST /tasks", JSON, r#"["x"]"#, 400, "expected an object"),
         ("POST /tasks", JSON, r#"{"cmd":"x","priority":1.5}"#, 400, "expected i32"),
+        ("POST /tasks", JSON, r#"{"cmd":"x","env":{"PORT":80}}"#, 400, "env.PORT: invalid type"),
         ("POST /tasks", JSON, &long_target, 400, "bytes exceeds the limit of 2000"),
         ("POST /tasks", "", r#"{"cmd":"x"}"#, 415, "the body must be JSON"),
         ("POST /tasks", &cross_site, r#"{"cmd":"x"}"#, 403, "cross-site requests"),

@@ -3,8 +3,8 @@
 //! their product, the bandwidth-delay product (BDP), in flight.
 //!
 //! This is BBR version 1. Version 2 slows down when a round trip loses 2% of its packets, and the
-//! links that this protocol targets always lose more. We differ from the draft in three ways. First,
-//! segmentation offload sends a whole batch of packets (a send quantum) in one burst, so the
+//! links that this protocol targets always lose more. We differ from the draft in three ways.
+//! First, segmentation offload sends a whole batch of packets (a send quantum) in one burst, so the
 //! congestion window has room for a few such batches. Second, `ProbeRTT` uses half the BDP instead
 //! of four packets (as in draft-ietf-ccwg-bbr). Third, a round trip includes the time that
 //! reordered packets are late, because `RTprop` alone would measure only the luckiest packet.

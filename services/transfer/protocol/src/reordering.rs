@@ -1,10 +1,10 @@
 //! Tolerance for reordering (RFC 9002, section 6.1).
 //!
 //! Loss detection takes a packet that others have overtaken for lost. On a path whose delay varies,
-//! that is most packets, so the sender would repeat almost everything and find hardly any bandwidth.
-//! It therefore remembers the packets that it has declared lost, and measures how late the overtaken
-//! ones are. As in RACK (RFC 8985), only time then decides what is lost, until the path has kept
-//! its order for a while.
+//! that is most packets, so the sender would repeat almost everything and find hardly any
+//! bandwidth. It therefore remembers the packets that it has declared lost, and measures how late
+//! the overtaken ones are. As in RACK (RFC 8985), only time then decides what is lost, until the
+//! path has kept its order for a while.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,7 +58,8 @@ impl Reordering {
         self.lateness[1] = self.lateness[1].max(lateness);
     }
 
-    /// Records the round trip of the packet with the largest number so far, and forgets what is old.
+    /// Records the round trip of the packet with the largest number so far, and forgets what is
+    /// old.
     pub(crate) fn on_largest_acked(&mut self, now: Duration, rtt: Duration) {
         self.leading_rtt = rtt;
         if self.period_start + PERIOD_ROUND_TRIPS * (rtt + self.window()) <= now {

@@ -1,6 +1,6 @@
-//! Receives files and directories. For each page of a directory, the client compares the hashes with
-//! its own files, and fetches the page again with the bytes of those that differ. A large file is a
-//! transfer of its own.
+//! Receives files and directories. For each page of a directory, the client compares the hashes
+//! with its own files, and fetches the page again with the bytes of those that differ. A large file
+//! is a transfer of its own.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -42,8 +42,8 @@ struct Download<'a> {
 }
 
 impl Client {
-    /// Receives a file or a directory into a directory, under the last part of its name. A file that
-    /// is already there with the same hash isn't sent.
+    /// Receives a file or a directory into a directory, under the last part of its name. A file
+    /// that is already there with the same hash isn't sent.
     ///
     /// # Errors
     ///

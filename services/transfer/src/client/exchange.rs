@@ -1,5 +1,5 @@
-//! Remembers what a client last exchanged with a server that isn't ours, so that an error can tell a
-//! wrong response from none.
+//! Remembers what a client last exchanged with a server that isn't ours, so that an error can tell
+//! a wrong response from none.
 
 use std::net::SocketAddr;
 

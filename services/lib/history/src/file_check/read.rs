@@ -120,8 +120,8 @@ impl Reader {
         );
         let model = options.model;
         let names = model.operations();
-        // Elle looks only at the steps of a transaction, so its histories may omit the name, or call
-        // a transaction after the one kind of step that it has.
+        // Elle looks only at the steps of a transaction, so its histories may omit the name, or
+        // call a transaction after the one kind of step that it has.
         let f = match fields.f.as_deref() {
             None | Some("read" | "write" | "append") if names == ["txn"] => Some("txn"),
             f => f,

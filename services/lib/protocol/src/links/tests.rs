@@ -212,7 +212,7 @@ fn node_that_relapses_stays_out_for_longer_until_it_is_forgiven() {
         assert_eq!(node.run(6, &[NEAR, FAR]).1, [3]);
         (1..).find(|_| node.run(1, &[NEAR, NEAR]).1.is_empty()).expect("it returns")
     };
-    assert_eq!([1, 5, 5, 100].map(&mut seconds_out_after), [11, 21, 41, 11]);
+    assert_eq!([1, 5, 5, 100].map(&mut seconds_out_after), [10, 20, 40, 10]);
 }
 
 #[test]

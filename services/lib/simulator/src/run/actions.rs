@@ -62,23 +62,16 @@ impl<M: Model> Run<M> {
                 self.cluster.slow_down_disk(self.node(name)?, *delay);
                 format!("Each sync of {name}'s disk now takes {delay:?} longer")
             }
-            &Action::Relapse(name, slow, fast) => {
-                let fault = Loop::Relapse { this: slow, next: fast, is_slow: true };
-                self.loops.insert(self.node(name)?, (self.now(), fault));
-                format!("{name}'s links will be slow for {slow:?} and fast for {fast:?} in turn")
-            }
             Action::Lossy(name, percent) => {
                 self.cluster.set_loss(self.node(name)?, f64::from(*percent) / 100.0);
                 format!("The network now loses {percent}% of the messages to and from {name}")
             }
-            Action::CrashLoop(name, time) => {
-                self.loops.insert(self.node(name)?, (self.now() + *time, Loop::Crash(*time)));
-                format!("{name} will be killed and started in turn, every {time:?}")
-            }
+            Action::CrashLoop(name, time) => self.start_loop(name, Loop::Crash(*time))?,
             &Action::Stutter(name, paused, running) => {
-                self.loops
-                    .insert(self.node(name)?, (self.now(), Loop::Stutter { paused, running }));
-                format!("{name} will be paused for {paused:?} and run for {running:?} in turn")
+                self.start_loop(name, Loop::Stutter { paused, running })?
+            }
+            &Action::Relapse(name, this, next) => {
+                self.start_loop(name, Loop::Relapse { this, next, is_slow: true })?
             }
             Action::Add(name) => self.add(*name)?,
             Action::Remove(name) => self.remove(name)?,
@@ -198,6 +191,22 @@ impl<M: Model> Run<M> {
             NodeAction::Pause => self.cluster.pause(node),
             NodeAction::Resume => self.cluster.resume(node),
         }
+    }
+
+    fn start_loop(&mut self, name: &str, fault: Loop) -> Result<String> {
+        let delay = if let Loop::Crash(time) = fault { time } else { Duration::ZERO };
+        self.loops.insert(self.node(name)?, (self.now() + delay, fault));
+        Ok(match fault {
+            Loop::Crash(time) => {
+                format!("{name} will be killed and started in turn, every {time:?}")
+            }
+            Loop::Stutter { paused, running } => {
+                format!("{name} will be paused for {paused:?} and run for {running:?} in turn")
+            }
+            Loop::Relapse { this, next, .. } => {
+                format!("{name}'s links will be slow for {this:?} and fast for {next:?} in turn")
+            }
+        })
     }
 
     fn slow_down(&mut self, name: &str, delay: Duration, growth: Duration) -> Result<String> {

@@ -18,6 +18,7 @@ use simulator::{FaultProfile, Simulator};
 
 use crate::{initial_members, ms};
 
+mod costly_entries;
 mod slow_links;
 
 const LEASE: LeaseId = LeaseId(1);
