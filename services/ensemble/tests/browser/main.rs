@@ -9,15 +9,19 @@
 //!     cargo test --workspace --test browser [-- [--skip] WORD…]
 
 mod appearance;
+#[path = "../../../chord/tests/browser/chord.rs"]
 mod chord;
 mod cluster;
 mod faults;
 mod lessons;
+#[path = "../../../maelstrom/tests/browser/maelstrom.rs"]
 mod maelstrom;
 mod outage;
+#[path = "../../../overlay/tests/browser/overlay.rs"]
 mod overlay;
 mod overview;
 mod page;
+#[path = "../../../raft/tests/browser/raft.rs"]
 mod raft;
 #[path = "../binary/sandbox.rs"]
 #[allow(dead_code, reason = "the tests of the binary use the rest")]
@@ -26,8 +30,10 @@ mod session;
 mod simulator;
 mod site;
 mod stale_views;
+#[path = "../../../maelstrom/tests/browser/student.rs"]
 mod student;
 mod systems;
+#[path = "../../../tasks/tests/browser/tasks.rs"]
 mod tasks;
 mod untrusted;
 

@@ -159,7 +159,7 @@ fn configuration_files_are_checked_and_drawn() {
 
 /// The built-in configuration with a seventh process: G, a green worker on a third host.
 fn with_seventh_process(port: u16) -> Value {
-    let text = include_str!("../../../overlay/two_hosts_config.json");
+    let text = include_str!("../../two_hosts_config.json");
     let mut config: Value = serde_json::from_str(text).expect("JSON");
     config["processes"]["B"]["neighbors"] = json!(["A", "C", "D", "G"]);
     config["processes"]["G"] = json!({
