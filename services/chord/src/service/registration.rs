@@ -31,7 +31,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 /// The lease that the node assumes when scheduling renewals if the registry doesn't specify one.
 const LONG_LEASE: Duration = Duration::from_secs(15);
-/// Minimum time between two requests about unknown nodes.
+/// How long a node waits after it has asked about a stranger, so that strangers can't flood the
+/// registry. Nodes that have just joined are looked up at once.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a restarted node waits for the registry before it continues with its stored id.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(3);
@@ -108,6 +109,8 @@ pub(crate) struct Registration {
 struct Query {
     at: Instant,
     succeeded: bool,
+    /// Whether the registry knew the node that it was asked about.
+    has_found: bool,
 }
 
 impl Registration {
@@ -384,12 +387,14 @@ impl Registration {
         let mut last_query = self.last_query.lock().await;
         match *last_query {
             // Another caller has queried the registry while this one waited for the lock.
-            Some(Query { at, succeeded }) if arrived < at => return !succeeded || is_known(),
-            Some(Query { at, .. }) => tokio::time::sleep_until(at + QUERY_INTERVAL).await,
-            None => (),
+            Some(Query { at, succeeded, .. }) if arrived < at => return !succeeded || is_known(),
+            Some(Query { at, has_found: false, .. }) => {
+                tokio::time::sleep_until(at + QUERY_INTERVAL).await;
+            }
+            Some(_) | None => (),
         }
         let succeeded = self.fetch_others(id_space).await.is_ok();
-        *last_query = Some(Query { at: Instant::now(), succeeded });
+        *last_query = Some(Query { at: Instant::now(), succeeded, has_found: is_known() });
         !succeeded || is_known()
     }
 }

@@ -58,10 +58,7 @@ impl<M: Model> Run<M> {
                 format!("Messages from {from} to {to} now take {latency:?}")
             }
             Action::Slow(name, delay, growth) => self.slow_down(name, *delay, *growth)?,
-            Action::SlowDisk(name, delay) => {
-                self.cluster.slow_down_disk(self.node(name)?, *delay);
-                format!("Each sync of {name}'s disk now takes {delay:?} longer")
-            }
+            Action::SlowDisk(name, delay) => self.slow_down_disk(name, *delay)?,
             Action::Lossy(name, percent) => {
                 self.cluster.set_loss(self.node(name)?, f64::from(*percent) / 100.0);
                 format!("The network now loses {percent}% of the messages to and from {name}")
@@ -207,6 +204,11 @@ impl<M: Model> Run<M> {
                 format!("{name}'s links will be slow for {this:?} and fast for {next:?} in turn")
             }
         })
+    }
+
+    fn slow_down_disk(&mut self, name: &str, delay: Duration) -> Result<String> {
+        self.cluster.slow_down_disk(self.node(name)?, delay);
+        Ok(format!("Each sync of {name}'s disk now takes {delay:?} longer"))
     }
 
     fn slow_down(&mut self, name: &str, delay: Duration, growth: Duration) -> Result<String> {
