@@ -16,8 +16,16 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
         (&["echo '<{}>'"], "<", ">"),
         (&[r#"echo "it's {}""#], "it's ", ""),
         (&[r#"echo \'"$(echo {})""#], "'", ""),
+        (&[r#"echo "$(echo "{}")""#], "", ""),
+        (&[r#"echo "$(echo '<{}>')(')""#], "<", ">(')"),
+        (&[r#"echo "`echo '<{}>'`""#], "<", ">"),
+        (&[r#"echo "<$1>" | cat"#], "<", ">"),
+        (&["echo '$1' # it's {}"], "$1 ", ""),
+        (&["echo a#b {}"], "a#b ", ""),
+        (&["f() { echo {}; }; shift; f other"], "", ""),
+        (&["cat <<END\n<{}>\nEND"], "<", ">"),
     ] {
-        shell.set_input(format!("{odd}\r\n\nlast"));
+        shell.set_input(format!("{odd}\n\nlast"));
         let output = shell.run_words(&[&["map", "--"], command].concat(), usize::MAX).await;
         assert_eq!(output.text, format!("{before}{odd}{after}\n{before}last{after}\n"));
         assert!(output.failure.is_none());
@@ -28,7 +36,7 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
     let line = "echo {}; sleep {} 2>&- && test {}$TASK_ATTEMPT != 01";
     let output = shell.run_words(&["map", "--key=k", "--attempts=2", "--", line], usize::MAX).await;
     assert_eq!(output.text, "0.5\n0\nx\n");
-    assert!(output.failure.unwrap().reason.starts_with("2 of 4 items failed"));
+    assert!(output.failure.unwrap().reason.starts_with("2 of 4 items failed, of which 1 got no"));
     assert_eq!(shell.run("wait --label map=k").await.failure.unwrap().code, 1);
     assert_eq!(shell.succeed("wait 1 2").await.json[0]["succeeded"], 2);
     assert!(shell.fail("wait 1 999", 1).await.contains("no task 999"));

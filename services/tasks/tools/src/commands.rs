@@ -1,6 +1,7 @@
 //! The `ensemble tasks …` commands, which the terminal, the shell and the console share.
 
 pub(crate) mod crontab;
+mod item;
 mod map;
 mod options;
 mod run;

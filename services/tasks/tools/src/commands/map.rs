@@ -15,6 +15,7 @@ use tasks::task::{BATCH_TASKS_LIMIT, Chunk, Event, Filter, SPEC_LIMIT, Spec, Tar
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 
+use super::item::arguments;
 use super::options::SpecOptions;
 use super::run::{self, QUEUED_REPORT_DELAY, RECONNECT_DEADLINE, problem};
 
@@ -37,6 +38,8 @@ struct Batch<'a> {
     selector: String,
     items: AtomicUsize,
     failures: AtomicUsize,
+    /// The failures that are lines without a task.
+    refused: AtomicUsize,
     /// Locked during a submission, so that a cancellation can't miss one.
     has_begun: Mutex<bool>,
 }
@@ -66,6 +69,7 @@ pub(super) async fn run(
         template,
         items: AtomicUsize::new(0),
         failures: AtomicUsize::new(0),
+        refused: AtomicUsize::new(0),
         has_begun: Mutex::new(false),
     };
     let (submitted, ranges) = mpsc::channel(RANGES_LIMIT);
@@ -82,16 +86,21 @@ pub(super) async fn run(
         }
         done = work => done?,
     };
-    match batch.failures.into_inner() {
-        0 => Ok(()),
-        failures => {
-            Err(Failure::new(format!("{failures} of {} items failed", batch.items.into_inner()))
-                .remedy(format!(
-                    "to run their tasks again, use `ensemble tasks retry {}`",
-                    batch.selector
-                )))
-        }
+    let [items, failures, refused] =
+        [batch.items, batch.failures, batch.refused].map(AtomicUsize::into_inner);
+    if failures == 0 {
+        return Ok(());
     }
+    let mut reason = format!("{failures} of {items} items failed");
+    if 0 < refused {
+        reason += &format!(", of which {refused} got no task");
+    }
+    if failures == refused {
+        return Err(Failure::new(reason));
+    }
+    let remedy =
+        format!("to run the failed tasks again, use `ensemble tasks retry {}`", batch.selector);
+    Err(Failure::new(reason).remedy(remedy))
 }
 
 impl Batch<'_> {
@@ -145,7 +154,7 @@ impl Batch<'_> {
 
     /// Returns the task for a line, unless it is empty or can't be an argument.
     async fn task(&self, line: &[u8], number: u64) -> Option<Spec> {
-        let line = Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|it| !it.is_empty())?;
+        let line = Some(line).filter(|line| !line.is_empty())?;
         self.items.fetch_add(1, Relaxed);
         let problem = match str::from_utf8(line) {
             _ if LINE_LIMIT <= line.len() => "is longer than 128 KiB",
@@ -154,8 +163,10 @@ impl Batch<'_> {
                 let argv = arguments(&self.template, item);
                 return Some(Spec { cmd: String::new(), argv, key, ..self.template.clone() });
             }
-            Ok(_) | Err(_) => "is not UTF-8 text",
+            Ok(_) => "contains a NUL byte",
+            Err(_) => "is not UTF-8 text",
         };
+        self.refused.fetch_add(1, Relaxed);
         self.fail(format!("line {number} {problem}, so it gets no task")).await;
         None
     }
@@ -215,45 +226,4 @@ async fn read(client: Client, id: i64) -> anyhow::Result<(Task, Vec<Chunk>)> {
         }
     }
     Ok((last.with_context(|| format!("task {id} no longer exists"))?, output))
-}
-
-/// The command for an item. A shell gets the item as its argument, so it never parses it.
-fn arguments(template: &Spec, item: &str) -> Vec<String> {
-    if template.argv.is_empty() {
-        return ["sh", "-c", &with_parameter(&template.cmd), "sh", item].map(String::from).into();
-    }
-    let mut words: Vec<_> = template.argv.iter().map(|word| word.replace("{}", item)).collect();
-    if !template.argv.iter().any(|word| word.contains("{}")) {
-        words.push(item.to_owned());
-    }
-    words
-}
-
-/// Replaces each `{}` with the shell's first parameter, as one word whatever quotes surround it.
-fn with_parameter(line: &str) -> String {
-    if !line.contains("{}") {
-        return format!(r#"{} "$1""#, line.trim_end());
-    }
-    let mut result = String::new();
-    let mut quote = None;
-    let mut characters = line.chars().peekable();
-    while let Some(character) = characters.next() {
-        if character == '{' && characters.next_if_eq(&'}').is_some() {
-            result += match quote {
-                None => r#""$1""#,
-                Some('\'') => r#"'"$1"'"#,
-                // This form also works in a command substitution, where the quotes start over.
-                Some(_) => r#"${1+"$1"}"#,
-            };
-            continue;
-        }
-        result.push(character);
-        match (quote, character) {
-            (None | Some('"'), '\\') => result.extend(characters.next()),
-            (None, '"' | '\'') => quote = Some(character),
-            (Some(open), _) if open == character => quote = None,
-            (_, _) => (),
-        }
-    }
-    result
 }

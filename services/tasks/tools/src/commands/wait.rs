@@ -19,7 +19,7 @@ const SMALL_PAGE: u32 = 15;
 pub(super) async fn run(client: &Client, filter: Filter, session: &Session) -> Result<(), Failure> {
     if filter == Filter::default() {
         let remedy = "name their ids, or use an option such as --label";
-        return Err(Failure::new("which tasks?").remedy(remedy).code(2));
+        return Err(Failure::new("no tasks are selected").remedy(remedy).code(2));
     }
     let ids = select(client, &filter).await?;
     if let Some(id) = filter.ids.iter().find(|id| ids.binary_search(id).is_err()) {
