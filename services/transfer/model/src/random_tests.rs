@@ -14,7 +14,7 @@ type Test = Generator<TransferModel>;
 const NETWORK: &str =
     "size=0 overhead=30 latency=1 jitter=1900 spikes=1 spike_max=500 loss=10 duplication=10";
 const NEMESIS: Nemesis = Nemesis {
-    kills: Some(FaultRate::ms(500, 300)),
+    kills: Some(FaultRate::ms(250, 150)),
     partitions: Some(FaultRate::ms(1_000, 500)),
     pauses: Some(FaultRate::ms(1_000, 300)),
 };
