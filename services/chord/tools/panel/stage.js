@@ -37,12 +37,13 @@ export function legend(scene) {
   ];
 }
 
-export function describe({ name, state, service }, scene) {
+export function describe({ name, label: caption, state, service }, scene) {
   if (!state.node) return {};
   const { replicas } = focusOf(scene);
   const { keys, replica_keys: copies, phase } = state;
-  // A simulated node is named after its id.
-  const detail = service && !scene.area.isLow && `id ${short(state.node.id, 5)}`;
+  // A simulated node has only its id. A real one has a service name too, and its label shows one.
+  const other = caption === service ? `id ${short(state.node.id, 5)}` : service;
+  const detail = service && !scene.area.isLow && other;
   if (phase !== "member") return { role: phase, detail, color: "warn" };
   if (!state.ready) return { role: "waiting", detail, color: "warn" };
   if (replicas) {
