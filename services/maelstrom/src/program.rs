@@ -102,6 +102,12 @@ impl Program {
                  directory, build it as WebAssembly:\n    {BUILD_GO}\nThen test it with --bin \
                  node.wasm. That needs Go 1.21 or later, and Node.js."
             );
+        } else if input::read(head.as_slice(), HEAD_BYTES).is_ok_and(|text| text.starts_with("#!"))
+        {
+            bail!(
+                "the nodes cannot start because {name} begins with a byte order mark. Save it as \
+                 UTF-8 without one (\"without BOM\"), and with Unix line endings (LF)."
+            );
         } else if !head.contains(&0) && !matches!(&*extension, "bat" | "cmd") {
             let remedy = match &*extension {
                 "py" => "Make `#!/usr/bin/env python3` its first line",

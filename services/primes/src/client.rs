@@ -97,8 +97,9 @@ impl Client {
             let text = text.trim_start();
             if !is_text(received) {
                 bail!(
-                    "this port belongs to another kind of server; use the client port, not the \
-                     side port"
+                    "the server sent \"{}\", which is not UTF-8 text; if this is our server, use \
+                     its client port, not the side port",
+                    chassis::excerpt(text)
                 );
             }
             // An explanation begins like a compat response, so it needs its newline.
@@ -117,6 +118,6 @@ fn is_text(response: &[u8]) -> bool {
 
 /// Describes a response that isn't in the lab's words, which a student's server may well send.
 pub fn unexpected(request: &str, response: &str) -> String {
-    let response = response.trim().lines().next().unwrap_or_default();
-    format!("we sent {request:?} and expected `is prime` or `is not prime`, but got {response:?}")
+    let response = chassis::excerpt(response.trim());
+    format!("we sent {request:?} and expected `is prime` or `is not prime`, but got \"{response}\"")
 }

@@ -56,6 +56,7 @@ impl TokenSource {
         let text = input::read_optional_file(file)?
             .with_context(|| format!("cannot read {setting}, which a master creates at startup"))?;
         ensure!(!text.trim().is_empty(), "{setting} is empty; write a token into it, or delete it");
+        ensure!(!text.trim().contains('\n'), "{setting} must have only one line, the token");
         Ok(Some(text.trim().to_owned()))
     }
 

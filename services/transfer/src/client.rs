@@ -18,6 +18,7 @@ use transfer_protocol::{
 };
 
 pub use self::download::GetOptions;
+use self::exchange::Exchange;
 pub use crate::addresses::Addresses;
 use crate::addresses::{Reachability, bind_for};
 use crate::bundle::Line;
@@ -276,8 +277,8 @@ impl Client {
                 self.server.choose(address);
             }
             let Outcome::Failed(reason) = outcome else { return Ok(connection) };
-            let response = endpoint.shared.exchange.explain(address);
-            if let Some(explanation) = self.explain(reason, response, &connection) {
+            let exchange = &endpoint.shared.exchange;
+            if let Some(explanation) = self.explain(reason, exchange, &connection) {
                 bail!("{address}: {subject}: {explanation}");
             }
             content = connection.replace_content(Content::None);
@@ -319,16 +320,17 @@ impl Client {
     }
 
     /// Explains a failure, unless the address never responded, so that the next one may be tried.
-    /// `response` describes a reply that was of no use.
     fn explain(
         &self,
         reason: String,
-        response: Option<String>,
+        exchange: &Exchange,
         connection: &Connection,
     ) -> Option<String> {
         if !reason.starts_with("no response") {
             return Some(reason);
         }
+        let reason = exchange.unanswered() + &reason;
+        let response = exchange.explain(connection.peer.address);
         let after_handshake = || {
             if self.is_textbook { reason } else { reason + &self.explain_idle_timeout(connection) }
         };

@@ -44,15 +44,24 @@ impl LineReader {
             if io::stdin().is_terminal() {
                 eprint!("{prompt}> ");
             }
-            let line = spawn_blocking(|| (&mut *input::stdin()).lines().next().transpose()).await?;
-            return line
-                .map_err(|error| io::Error::other(format!("cannot read the input: {error}")));
+            return spawn_blocking(read_piped).await?;
         };
         let prompt = format!("{prompt}> ");
         let file = self.history_file.clone();
         let read = move || edit(&mut editor.lock().expect("no panic"), &prompt, &file);
         spawn_blocking(read).await?
     }
+}
+
+fn read_piped() -> io::Result<Option<String>> {
+    let failed = |reason: String| io::Error::other(format!("cannot read standard input: {reason}"));
+    let line = (&mut *input::stdin()).split(b'\n').next().transpose();
+    let Some(line) = line.map_err(|error| failed(error.to_string()))? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&line).into_owned();
+    if text.as_bytes() != line && !input::is_skipped(&text) {
+        return Err(failed(format!("the line {text:?} is not UTF-8; save the file as UTF-8")));
+    }
+    Ok(Some(text))
 }
 
 fn edit(editor: &mut DefaultEditor, prompt: &str, history: &Path) -> io::Result<Option<String>> {

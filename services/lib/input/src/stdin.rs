@@ -11,19 +11,38 @@ const MALFORMED: u8 = 0xff;
 static STDIN: LazyLock<Mutex<BufReader<Decoded<BufReader<Stdin>>>>> =
     LazyLock::new(|| Mutex::new(decode(BufReader::new(io::stdin()))));
 
-/// Locks standard input, which is converted to UTF-8 without a byte order mark.
+/// Locks standard input, which is converted to UTF-8 without a byte order mark, and with `\n` as
+/// its only line end.
 pub fn stdin() -> MutexGuard<'static, impl BufRead> {
     STDIN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn decode<R: BufRead>(source: R) -> BufReader<Decoded<R>> {
-    BufReader::new(Decoded { source, decoder: UTF_8.new_decoder() })
+    BufReader::new(Decoded { source, decoder: UTF_8.new_decoder(), follows_return: false })
 }
 
 /// Unlike `encoding_rs_io`, this doesn't wait for three bytes, which a first line may not have.
 struct Decoded<R> {
     source: R,
     decoder: Decoder,
+    /// Whether the last byte was a carriage return.
+    follows_return: bool,
+}
+
+impl<R> Decoded<R> {
+    /// Replaces each kind of line end with a line feed, and returns the new length.
+    fn unify_line_ends(&mut self, text: &mut [u8]) -> usize {
+        let mut length = 0;
+        for index in 0..text.len() {
+            let byte = text[index];
+            if !(self.follows_return && byte == b'\n') {
+                text[length] = if byte == b'\r' { b'\n' } else { byte };
+                length += 1;
+            }
+            self.follows_return = byte == b'\r';
+        }
+        length
+    }
 }
 
 impl<R: BufRead> Read for Decoded<R> {
@@ -42,6 +61,7 @@ impl<R: BufRead> Read for Decoded<R> {
                 buffer[written] = MALFORMED;
                 written += 1;
             }
+            written = self.unify_line_ends(&mut buffer[..written]);
             if is_last {
                 // A terminal can be read again after its end.
                 self.decoder = UTF_8.new_decoder();
@@ -59,8 +79,8 @@ mod tests {
 
     #[test]
     fn input_is_decoded_however_it_is_cut_and_malformed_bytes_stay_invalid() {
-        let wide: Vec<_> = "\u{feff}é\n7".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for (bytes, expected) in [(&wide[..], "é\n7".as_bytes()), (b"\xe9\n7", b"\xff\n7")] {
+        let wide: Vec<_> = "\u{feff}é\r\n7".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (bytes, expected) in [(&wide[..], "é\n7".as_bytes()), (b"\xe9\r7", b"\xff\n7")] {
             let mut decoded = Vec::new();
             decode(BufReader::with_capacity(1, bytes)).read_to_end(&mut decoded).unwrap();
             assert_eq!(decoded, expected);

@@ -24,7 +24,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, thread};
 
 use chassis::{Environment, platform};
 use serde::{Deserialize, Serialize};
@@ -166,12 +166,12 @@ impl Launch {
         let program = self.arguments.first().map_or("", |program| program);
         let failure = match &self.directory {
             // The operating system does not report which of the two is missing.
-            Some(directory) if !fs::exists(directory).unwrap_or(false) => {
+            Some(directory) if !Path::new(directory).is_dir() => {
                 format!("cannot enter the directory {directory}: {error}")
             }
             _ if error.kind() == ErrorKind::NotFound
-                && Path::new(program).is_absolute()
-                && Path::new(program).exists() =>
+                && program.contains('/')
+                && Path::new(self.directory.as_deref().unwrap_or(".")).join(program).exists() =>
             {
                 format!(
                     "cannot run {program}: its #! line names no interpreter, or ends as on Windows"

@@ -57,8 +57,8 @@ impl Client {
         on_progress: OnProgress<'_>,
     ) -> anyhow::Result<Summary> {
         check(name)?;
-        let root =
-            RootDirectory::open(into).with_context(|| format!("creating {}", into.display()))?;
+        let root = RootDirectory::open(into)
+            .with_context(|| format!("using {} as a directory", into.display()))?;
         let local = name.rsplit('/').next().unwrap_or(name);
         let summary = Summary::default();
         let mut download =

@@ -22,6 +22,16 @@ impl Exchange {
         self.sent = Some(message.clone());
     }
 
+    /// Names the data message that is waiting for its acknowledgment, as the start of a sentence.
+    pub(super) fn unanswered(&self) -> String {
+        match &self.sent {
+            Some(sent @ Message::Data { seqno, .. }) => {
+                format!("we sent `{}…` and expected `a | {}`, but got ", sent.header(), seqno + 1)
+            }
+            Some(Message::Start { .. } | Message::Ack { .. }) | None => String::new(),
+        }
+    }
+
     /// Explains why the response from `server` was of no use, if there was one.
     pub(super) fn explain(&self, server: SocketAddr) -> Option<String> {
         let (from, bytes) = self.response.as_ref()?;

@@ -324,7 +324,8 @@ impl Frontend for Terminal {
         // Output that arrives meanwhile must not garble the line that the user is typing.
         chassis::terminal::reserve_input_line();
         let mut stdin = input::stdin();
-        let content = stdin.fill_buf()?.to_vec();
+        let failed = |error| io::Error::other(format!("cannot read standard input: {error}"));
+        let content = stdin.fill_buf().map_err(failed)?.to_vec();
         stdin.consume(content.len());
         Ok(content)
     }

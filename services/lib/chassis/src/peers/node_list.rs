@@ -21,7 +21,7 @@ const JSON_EXAMPLE: &str = r#"{"l1": "127.0.0.1:5001", "l2": "127.0.0.1:5002"}"#
 /// The JSON or an entry is malformed.
 pub fn parse_nodes(text: &str) -> anyhow::Result<Vec<Peer>> {
     let mut nodes = Vec::new();
-    if text.trim_start().starts_with('{') {
+    if input::lines(text).next().is_some_and(|(_, line)| line.starts_with('{')) {
         let expected = || format!("expected JSON such as {JSON_EXAMPLE}");
         for entry in parse_json(text).with_context(expected)? {
             add(entry, r#""NAME": "HOST:PORT""#, &mut nodes)?;
