@@ -4,8 +4,8 @@ if [ ! -x "$python/bin/dask" ]; then
   python3 -m venv "$python"
   "$python/bin/pip" install --quiet dask
 fi
-unpack ripgrep rg trixie
-ripgrep=$PWD/target/baselines/trixie/rg
+unpack ripgrep rg
+ripgrep=$PWD/target/baselines/rg
 set -- --python "$python/bin/python" --ripgrep "$ripgrep" "$@"
 version="a bare tonic $(crate_version tonic) relay with the same shape, a bare health server"
 version+=", $("$ripgrep" --version | grep -oP '^ripgrep \S+')"
