@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: raft console --nodes 1
+up: raft --nodes 1
 size: 1000
 unit: keys
 baseline: etcd

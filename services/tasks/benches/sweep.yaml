@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: tasks console
+up: tasks
 size: 100
 unit: tasks
 baseline: GNU parallel
