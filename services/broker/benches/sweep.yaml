@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: broker console
+up: broker
 size: 100
 unit: numbers
 jobs:

@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: chord console
+up: chord
 size: 100
 unit: keys
 functions: |

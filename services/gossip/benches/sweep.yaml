@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: gossip console
+up: gossip
 size: 10
 unit: keys
 jobs:

@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: multicast console
+up: multicast
 size: 20
 unit: messages
 jobs:

@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: overlay console
+up: overlay
 size: 50
 unit: requests or kB
 jobs:

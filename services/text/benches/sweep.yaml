@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: text console
+up: text
 size: 100
 unit: words
 jobs:

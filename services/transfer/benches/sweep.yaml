@@ -1,5 +1,5 @@
 # The jobs of `scripts/bench ensemble`, whose source describes the format.
-up: transfer console
+up: transfer
 size: 10
 unit: files
 jobs:
