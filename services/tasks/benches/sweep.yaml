@@ -7,7 +7,7 @@ functions: |
   rest() { curl -fsS -H "Authorization: Bearer $TASKS_TOKEN" "$ENSEMBLE_TASKS_REST_ADDRESS$1"; }
   submit() {
     task='{"cmd":"true","labels":{"a":"b"},"start_at":"2099-01-01T00:00:00Z"}'
-    post $ENSEMBLE_TASKS_REST_ADDRESS/tasks/batch "{\"tasks\":[$(each 100 $task | paste -sd ,)]}"
+    post $ENSEMBLE_TASKS_REST_ADDRESS/tasks/batch "[$(each 100 $task | paste -sd ,)]"
   }
   crontab() { echo CRON_TZ=UTC; each $((N / 10)) '0 3 1 1 * echo &'; }
 jobs:

@@ -6,24 +6,44 @@ use serde_json::{Error, Value};
 
 use super::problem::Problem;
 
-/// Parses a JSON body. We require the content type because HTML forms can't send it.
+/// What a body's outermost value must be.
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    Object,
+    List,
+}
+
+/// Parses a body that is a JSON object.
 pub(super) fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Problem> {
+    parse_as(Shape::Object, headers, body)
+}
+
+/// Parses a JSON body. We require the content type because HTML forms can't send it.
+pub(super) fn parse_as<T: DeserializeOwned>(
+    shape: Shape,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<T, Problem> {
     let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes());
     if !content_type.is_some_and(|value| value.starts_with(b"application/json")) {
         let reason = "the body must be JSON: send the header `Content-Type: application/json`";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
     }
-    from_json(body).map_err(|error| {
+    from_json(shape, body).map_err(|error| {
         Problem::new(StatusCode::BAD_REQUEST, format!("the body is invalid: {error}"))
     })
 }
 
-fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+fn from_json<T: DeserializeOwned>(shape: Shape, body: &[u8]) -> Result<T, Error> {
     let mut value: Value =
         serde_json::from_str(&input::read(body, u64::MAX).map_err(Error::custom)?)?;
     // serde would take the items of an array as the fields of a struct.
-    let steps = value["steps"].as_array().into_iter().flatten();
-    if steps.chain([&value]).any(|item| item.is_array() || item["spec"].is_array()) {
+    let (list, object) = match shape {
+        Shape::Object => (&value["steps"], Some(&value)),
+        Shape::List => (&value, None),
+    };
+    let items = list.as_array().into_iter().flatten();
+    if items.chain(object).any(|item| item.is_array() || item["spec"].is_array()) {
         return Err(Error::custom("invalid type: array, expected an object"));
     }
     convert_whole_numbers(&mut value);

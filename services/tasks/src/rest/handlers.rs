@@ -13,7 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
 
-use super::body::parse;
+use super::body::{Shape, parse, parse_as};
 use super::problem::Problem;
 use super::{Api, json_response};
 use crate::queue::{Action, Error};
@@ -131,7 +131,7 @@ pub(super) async fn submit_batch(
     headers: HeaderMap,
     body: Bytes,
 ) -> HandlerResult {
-    let ids = api.master.submit_batch(parse(&headers, &body)?).await?;
+    let ids = api.master.submit_batch(parse_as(Shape::List, &headers, &body)?).await?;
     Ok((StatusCode::ACCEPTED, json_response(&AcceptedBatch { ids })).into_response())
 }
 
