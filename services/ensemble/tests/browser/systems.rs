@@ -80,7 +80,7 @@ fn open_released_recording(page: &Page) {
         page.expect_text(".screen .events", event);
     }
     page.expect_text("#drawing", "greeting=hello");
-    assert_eq!(page.count("#drawing svg [data-node]"), 3);
+    page.expect_count("#drawing svg [data-node]", 3);
     let newer = page.downloads().join("newer.json");
     std::fs::write(&newer, r#"{"version":4}"#).expect("written");
     page.upload("#open-file", &newer);
