@@ -3,7 +3,8 @@
 //!
 //! Each step of a node is replayed as steps of the specification. The node may send only requests
 //! that the specification has sent, must respond as the specification does, and must end up with
-//! the same items. Messages carry their counterparts along, through any delay or duplication.
+//! the same items. Messages carry their counterparts along, through any delay or duplication. The
+//! guarantees must hold after every step, and a client may get only what the specification allows.
 //!
 //! These runs leave out what the specification leaves out: nodes that leave, and slow disks. They
 //! are also too short for a tombstone to expire.
@@ -17,12 +18,13 @@ use chord_protocol::{
     Mode, Notification, Operation, Outcome, Peer, PeerRequest, PeerResponse, Proposal, Stage, Step,
     Timer, Value,
 };
-use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
+use protocol::{Effect, Input, LinkReport, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use simulator::{FaultProfile, Simulator};
 
+use crate::clients::Clients;
 use crate::set::Set;
 use crate::state::{Assignment, Election, Group, Item, NODES, Request, Response, State};
 use crate::voting::Voting;
@@ -56,6 +58,7 @@ struct Replay {
     /// The nodes that the operator has told to forget a voter.
     forgetting: Set,
     reported: Set,
+    clients: Clients,
 }
 
 impl Replay {
@@ -220,6 +223,11 @@ impl Replay {
         let writes = specified.candidate.as_ref().map_or(0, |owner| owner.writing.len());
         assert!(writes <= chord.view().pending_writes, "no quorum: {specified:?}");
         assert_eq!(self.reported, self.state.reported, "the ids that may have lost writes");
+        for id in (0..NODES).filter(|id| !self.reported.contains(*id)) {
+            assert!(self.voting.has_one_owner(&self.state, id), "id {id} has two owners");
+            assert!(self.voting.has_fresh_reads(&self.state, id), "id {id} has a stale read");
+            assert!(self.voting.is_durable(&self.state, id), "id {id} has lost a write");
+        }
     }
 
     fn agree(&self, parts: &[(Interval, real::Assignment)], assignments: &[Assignment]) -> bool {
@@ -321,6 +329,14 @@ impl Traced {
             Some(_) | None => (),
         }
         replay.follow_candidate(node, &self.chord, &stored);
+        let Replay { voting, state, clients, values, .. } = &mut *replay;
+        clients.observe(*voting, state);
+        for effect in effects {
+            if let Effect::Notify(Notification::Completed(request, result)) = effect {
+                let outcome = result.as_ref().ok().map(|result| &result.outcome);
+                clients.complete(*request, outcome, values, state);
+            }
+        }
         replay.check_node(node, &self.chord);
     }
 }
@@ -339,6 +355,8 @@ impl Protocol for Traced {
     type Record = real::Record;
     type View = real::View;
 
+    const USES_HINTS: bool = Chord::USES_HINTS;
+
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         let me = self.chord.ring().me().clone();
         let node = number(&me);
@@ -355,7 +373,14 @@ impl Protocol for Traced {
             Input::Transferring(peer) => Input::Transferring(peer),
             Input::Synced(count) => Input::Synced(count),
             Input::Timeout(timer) => Input::Timeout(timer),
-            Input::Request(request) => Input::Request(request),
+            Input::Request(request) => {
+                if let real::Request::Execute(id, operation, ..) = &request {
+                    let Replay { voting, state, clients, .. } =
+                        &mut *self.replay.lock().expect("not poisoned");
+                    clients.begin(*id, operation, *voting, state);
+                }
+                Input::Request(request)
+            }
         };
         let mut effects = Outbox::default();
         self.chord.step(now, input, &mut effects);
@@ -386,6 +411,14 @@ impl Protocol for Traced {
         }
     }
 
+    fn set_links(&mut self, report: &LinkReport) {
+        self.chord.set_links(report);
+    }
+
+    fn round_trips_per_request(&self) -> u32 {
+        self.chord.round_trips_per_request()
+    }
+
     fn view(&self) -> real::View {
         self.chord.view()
     }
@@ -407,6 +440,7 @@ fn run(seed: u64) -> State {
         owed: Default::default(),
         forgetting: Set::default(),
         reported: Set::default(),
+        clients: Clients::default(),
     }));
     let peer = |node: NodeId| Peer { id: node.into(), address: node.to_string().into() };
     let mut contacts = Vec::new();
@@ -468,6 +502,10 @@ fn unreliable_network() -> FaultProfile {
         max_latency: 10 * ROUND,
         loss: 0.02,
         duplication: 0.05,
+        hint: 0.5,
+        false_hint: 0.01,
+        // The most that leases allow.
+        drift_ppm: 50_000,
         ..FaultProfile::reliable()
     }
 }
