@@ -20,6 +20,8 @@ use crate::options::LatencyDistribution;
 /// The probability that a message is affected during a loss or a duplication.
 const FAULT_PROBABILITY: f64 = 0.3;
 const MAX_EXTRA_DELAY_US: u64 = 200_000;
+/// The longest time that a message waits for those ahead of it on its link.
+const BURST_US: u64 = 500;
 /// The memory that a queued message takes apart from its body, in bytes.
 const OVERHEAD_BYTES: usize = 160;
 
@@ -62,6 +64,8 @@ pub(crate) struct Network {
     /// The messages by the time at which they are due, and then by the order of sending.
     queue: BTreeMap<(u64, u64), Envelope>,
     queued: u64,
+    /// When the last message left on each link.
+    departures_us: BTreeMap<(usize, usize), u64>,
     /// The messages that were due on a held link, with their keys in the queue.
     held: BTreeMap<(u64, u64), Envelope>,
 }
@@ -77,6 +81,7 @@ impl Network {
             random,
             queue: BTreeMap::new(),
             queued: 0,
+            departures_us: BTreeMap::new(),
             held: BTreeMap::new(),
         }
     }
@@ -99,7 +104,7 @@ impl Network {
         if is_hit && fault == Some(FaultKind::Loss) {
             return Err("the loss fault");
         }
-        envelope.due_us = envelope.sent_us + self.draw_latency(envelope);
+        envelope.due_us = self.depart(envelope) + self.draw_latency(envelope);
         if fault == Some(FaultKind::Delay) {
             envelope.due_us += self.random.random_range(0..=MAX_EXTRA_DELAY_US);
         }
@@ -147,6 +152,18 @@ impl Network {
         self.bytes += envelope.body.len() + OVERHEAD_BYTES;
         self.queued += 1;
         self.queue.insert((envelope.due_us, self.queued), envelope);
+    }
+
+    /// Returns when a message leaves. Those on one link leave one after another, so a client can
+    /// see the receiver between them, as it can outside a simulation. The gaps shrink as a burst
+    /// goes on, so that a link is never overloaded.
+    fn depart(&mut self, envelope: &Envelope) -> u64 {
+        let sent_us = envelope.sent_us;
+        let Some(link) = link(envelope) else { return sent_us };
+        let ahead_us = self.departures_us.get(&link).filter(|last_us| sent_us <= **last_us);
+        let departure_us = ahead_us.map_or(sent_us, |it| it.midpoint(sent_us + BURST_US));
+        self.departures_us.insert(link, departure_us);
+        departure_us
     }
 
     fn impairment(&self, envelope: &Envelope) -> Option<FaultKind> {

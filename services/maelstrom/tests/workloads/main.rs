@@ -22,7 +22,9 @@ use self::machines::{
 };
 use self::node::Node;
 use self::raft::Mistake;
-use self::replication::{Gossip, gossip, leader_only, local, primary, silent_followers};
+use self::replication::{
+    Gossip, gossip, leader_only, local, primary, silent_followers, write_by_write,
+};
 use self::simulation::simulate;
 use self::stores::{
     caching_leader, proxy, stored, stored_with_fresh_reads, stored_with_identity_cas,
@@ -429,6 +431,12 @@ fn dirty_read_of_an_intermediate_write_fails() {
     }
     let flags = format!("{READ_COMMITTED} --time-limit 2");
     assert_fails("txn/no-intermediate-reads", &flags, || gossip(keep_first_write));
+}
+
+#[test]
+fn replicating_each_write_separately_fails_without_any_latency() {
+    let flags = format!("{READ_COMMITTED} --time-limit 2 --rate 1000 --convergence-timeout 0.2");
+    assert_fails("txn/no-intermediate-reads", &flags, || write_by_write(registers));
 }
 
 #[test]

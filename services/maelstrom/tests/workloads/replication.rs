@@ -32,6 +32,31 @@ pub(crate) fn gossip(machine: Machine) -> Node {
     Node::new(Gossip::new(machine))
 }
 
+/// Each node has its own state, and sends each write of a transaction in a message of its own.
+pub(crate) fn write_by_write(machine: Machine) -> Node {
+    Node::new(WriteByWrite { machine, state: Value::Null })
+}
+
+struct WriteByWrite {
+    machine: Machine,
+    state: Value,
+}
+
+impl Program for WriteByWrite {
+    fn receive(&mut self, message: Message, out: &mut Outbox) {
+        let response = (self.machine)(&mut self.state, &message.body);
+        if message.kind() == "txn" {
+            let steps = message.body["txn"].as_array().expect("steps");
+            for write in steps.iter().filter(|step| step[0] == "w") {
+                for peer in out.peers() {
+                    out.send(&peer, &json!({ "type": "write", "txn": [write] }));
+                }
+            }
+            out.respond(&message, response);
+        }
+    }
+}
+
 struct InMemory {
     machine: Machine,
     state: Value,
