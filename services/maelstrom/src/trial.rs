@@ -270,8 +270,9 @@ fn escape(node: &str, what: &str) -> String {
 }
 
 fn explain_timeout(node: &str, timeout: Duration, input: &str) -> (StopReason, String) {
-    // The wait has been stretched as far as it can be, and the node still gets no share.
-    if SLOWDOWN_LIMIT < slowdown() {
+    // The wait has been stretched as far as it can be, and the node still gets no share. A single
+    // probe may just have met a busy moment.
+    if (0..3).all(|_| SLOWDOWN_LIMIT < slowdown()) {
         let reason = format!("the machine was too busy to run {node}; run the test again");
         return (StopReason::OverloadedMachine, reason);
     }
