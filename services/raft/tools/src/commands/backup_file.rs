@@ -52,6 +52,18 @@ impl Writer {
     /// Verifies the file and makes it durable, and only then gives it its name.
     pub(super) fn finish(self) -> Result<Summary> {
         let summary = Reader::verify(self.file.reopen()?)?.summary;
+        // A store that has lost all its disks starts over, and a nightly job would then replace the
+        // only copy of its data.
+        let earlier = File::open(&self.path).ok().and_then(|file| migration::convert(file).ok());
+        if let Some(earlier) = earlier.and_then(|file| BackupReader::open(file).ok()) {
+            ensure!(
+                earlier.revision <= summary.revision,
+                "it has revision {}, but the store only has {}, so the store may have lost data; \
+                 restore this file, or choose another name",
+                earlier.revision,
+                summary.revision
+            );
+        }
         self.file.as_file().sync_all().context("syncing the file")?;
         self.file
             .persist(&self.path)
@@ -185,6 +197,22 @@ mod tests {
         fs::write(&file, "key=value\n").unwrap();
         let error = Reader::open(file.path()).err().unwrap().to_string();
         assert!(error.starts_with("the file is not a backup"), "{error}");
+    }
+
+    #[test]
+    fn backup_replaces_no_backup_of_a_later_revision() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
+        let back_up = |revision| {
+            let mut writer = Writer::create(&path).unwrap();
+            Backup { revision, ..Backup::default() }.write(|part, _| writer.append(&part).ok());
+            writer.finish()
+        };
+        for revision in [5, 5, 6] {
+            assert_eq!(back_up(revision).unwrap().revision, revision);
+        }
+        assert!(back_up(1).unwrap_err().to_string().starts_with("it has revision 6"));
+        assert_eq!(Reader::open(&path).unwrap().summary.revision, 6);
     }
 
     #[test]
