@@ -220,6 +220,7 @@ async fn work(chassis: Chassis, name: &str, handler: &'static Handler) -> anyhow
         heartbeat_interval: settings.heartbeat,
         network: chassis.faults.network(),
         instance: Some(chassis.telemetry.instance().to_owned()),
+        connector: chassis.connector.clone(),
     };
     let id = settings.id.as_deref().unwrap_or(name);
     let worker = Worker::new(id.to_owned(), handler, options, &chassis.telemetry);

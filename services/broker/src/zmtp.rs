@@ -17,7 +17,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use chassis::client::channel::connect_tcp;
+use chassis::client::channel::Connector;
 use chassis::clock::timeout;
 use chassis::server::body_limits::{INCOMPLETE_TIMEOUT, Reservation};
 use chassis::telemetry::PeerStatus;
@@ -534,6 +534,7 @@ pub(crate) struct Options {
     pub(crate) network: NetworkFaults,
     /// The instance id to send in the handshake.
     pub(crate) instance: Option<String>,
+    pub(crate) connector: Connector,
 }
 
 /// A connection to a server.
@@ -556,8 +557,12 @@ impl Connection {
     ///
     /// The server is unreachable, or rejects the handshake.
     pub async fn open(address: &str, socket: &str) -> io::Result<Self> {
-        let network = NetworkFaults::default();
-        let options = Options { heartbeat_interval: HEARTBEAT_INTERVAL, network, instance: None };
+        let options = Options {
+            heartbeat_interval: HEARTBEAT_INTERVAL,
+            network: NetworkFaults::default(),
+            instance: None,
+            connector: Connector::new(None),
+        };
         Self::open_with(address, socket, options).await
     }
 
@@ -565,11 +570,11 @@ impl Connection {
     pub(crate) async fn open_with(
         address: &str,
         socket: &str,
-        Options { heartbeat_interval, network, instance }: Options,
+        Options { heartbeat_interval, network, instance, connector }: Options,
     ) -> io::Result<Self> {
         let opening = async {
             // TCP keepalive covers servers that are too old for heartbeats.
-            let stream = connect_tcp(address).await?;
+            let stream = connector.connect_tcp(address).await?;
             let mut handshake = greeting().to_vec();
             handshake.extend_from_slice(&encode_ready(socket, instance.as_deref()));
             let (mut input, output) = Input::open(stream, &handshake, network).await?;

@@ -24,7 +24,7 @@ use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
@@ -160,7 +160,7 @@ impl Connector {
     async fn connect_uri(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().unwrap_or(80);
-        let stream = self.connect_tcp(host, port).await?;
+        let stream = self.connect_tcp((host, port)).await?;
         let Some(tls) = &self.tls else { return Ok(boxed(stream)) };
         let address = uri.authority().map_or("", Authority::as_str);
         let name = self.names.lock().expect("not poisoned").get(address).cloned();
@@ -169,15 +169,20 @@ impl Connector {
         match TlsConnector::from(tls.client()).connect(name, stream).await {
             Ok(stream) => Ok(boxed(stream)),
             Err(error) if tls.optional && lacks_tls(&error) => {
-                Ok(boxed(self.connect_tcp(host, port).await?))
+                Ok(boxed(self.connect_tcp((host, port)).await?))
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Resolves the name for each connection, because its addresses may change.
-    async fn connect_tcp(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let mut addresses = lookup_host((host, port)).await?.collect::<Vec<_>>();
+    /// Opens a TCP connection without TLS. It resolves the name each time, because its addresses
+    /// may change.
+    ///
+    /// # Errors
+    ///
+    /// The server is unreachable, or belongs to a user whom this connector rejects.
+    pub async fn connect_tcp(&self, address: impl ToSocketAddrs) -> io::Result<TcpStream> {
+        let mut addresses = lookup_host(address).await?.collect::<Vec<_>>();
         let first = self.first_address.checked_rem(addresses.len()).unwrap_or(0);
         addresses.rotate_left(first);
         let stream = connect_any(addresses).await?;
