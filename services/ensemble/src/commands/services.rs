@@ -111,6 +111,8 @@ async fn add_missing(arguments: &Arguments, context: &Context) -> Result<()> {
 pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<ExitCode> {
     let target = Target::new("restart", arguments, context).await?;
     let cluster = target.cluster_state().await?;
+    // A textbook node never catches up.
+    let is_textbook = |system: &str| textbook::runs_textbook(&cluster, system) == Some(true);
     let takes_turns = |name: &String| {
         let Some(node) = cluster.service(name).filter(|node| node.pid.is_some()) else {
             return false;
@@ -119,14 +121,19 @@ pub(crate) async fn restart(arguments: &Arguments, context: &Context) -> Result<
             let is_target = target.state.service(&other.service).is_some();
             other.role == node.role && (other.pid.is_some() || is_target)
         };
-        // A textbook node never catches up.
-        let is_textbook = |system| textbook::runs_textbook(&cluster, system) == Some(true);
         catalog::in_memory_roles().any(|role| role == node.role)
             && cluster.services.iter().filter(will_run).count() > 1
             && !system_of(name).is_some_and(is_textbook)
     };
     let (in_turn, together): (Vec<_>, Vec<_>) =
         target.state.names().into_iter().partition(takes_turns);
+    for system in cluster.systems_that_lose_data(&together) {
+        ensure!(
+            is_textbook(system),
+            "{system} keeps its data only in memory, and no other node is running; start one \
+             first, or use `stop` and `start` to discard the data"
+        );
+    }
     warn_if_data_is_lost(&cluster, &together);
     resume(&target.state);
     for names in [&together[..]].into_iter().chain(in_turn.chunks(1)) {

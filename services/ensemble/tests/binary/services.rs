@@ -103,7 +103,9 @@ fn taking_down_the_last_node_with_data_in_memory_prints_a_warning() {
         String::from_utf8_lossy(&output.stderr).contains("only in memory, so that data is lost")
     };
     assert!(!warns(&["stop", "gossip-1"]));
-    assert!(warns(&["restart", "gossip-2"]));
+    let refusal = sandbox.run(&["restart", "gossip-2"]);
+    assert!(String::from_utf8_lossy(&refusal.stderr).contains("no other node is running"));
+    assert!(!refusal.status.success());
     assert!(warns(&["stop", "gossip-2"]));
     assert!(!warns(&["stop", "gossip"]), "nothing was left to lose");
     sandbox.succeed(&["start", "gossip"]);
