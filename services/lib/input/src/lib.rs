@@ -9,7 +9,7 @@ use std::path::Path;
 
 use encoding_rs::UTF_8;
 
-pub use self::stdin::stdin;
+pub use self::stdin::{stdin, stdin_data};
 
 /// The size limit for configuration files, keys and scripts, in bytes.
 pub const LIMIT: u64 = 1 << 20;

@@ -23,13 +23,16 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
         (&["echo '$1' # it's {}"], "$1 ", ""),
         (&["echo a#b {}"], "a#b ", ""),
         (&["f() { echo {}; }; shift; f other"], "", ""),
-        (&["cat <<END\n<{}>\nEND"], "<", ">"),
+        (&["cat <<END\nit's {} $1\nEND"], "it's {} ", ""),
     ] {
-        shell.set_input(format!("{odd}\n\nlast"));
+        shell.set_input(format!("{odd}\r\n\r\nlast"));
         let output = shell.run_words(&[&["map", "--"], command].concat(), usize::MAX).await;
         assert_eq!(output.text, format!("{before}{odd}{after}\n{before}last{after}\n"));
         assert!(output.failure.is_none());
     }
+
+    let output = shell.run_words(&["map", "--", "cat <<END\n{}\nEND"], usize::MAX).await;
+    assert!(output.failure.unwrap().reason.contains("here-document"));
 
     // The first item finishes last, and the second one's first attempt doesn't count.
     shell.set_input(b"0.5\n0\nx\n\xff\n".to_vec());

@@ -323,7 +323,7 @@ impl Frontend for Terminal {
         }
         // Output that arrives meanwhile must not garble the line that the user is typing.
         chassis::terminal::reserve_input_line();
-        let mut stdin = input::stdin();
+        let mut stdin = input::stdin_data();
         let failed = |error| io::Error::other(format!("cannot read standard input: {error}"));
         let content = stdin.fill_buf().map_err(failed)?.to_vec();
         stdin.consume(content.len());

@@ -19,8 +19,16 @@ pub(super) fn arguments(template: &Spec, item: &str) -> Vec<String> {
     words
 }
 
+/// Whether a shell line may contain a here-document, in which quotes follow other rules.
+pub(super) fn has_here_document(line: &str) -> bool {
+    line.split_once("<<").is_some_and(|(_, rest)| rest.trim_end().contains('\n'))
+}
+
 /// Replaces each `{}` with the item, or appends the item if the line doesn't use it at all.
 fn script(line: &str) -> String {
+    if has_here_document(line) {
+        return line.to_owned();
+    }
     let mut script = String::from("_item=$1; ");
     // The quotes, parentheses and comment that are open. Quotes start over in a substitution.
     let mut open = Vec::new();

@@ -15,7 +15,7 @@ use tasks::task::{BATCH_TASKS_LIMIT, Chunk, Event, Filter, SPEC_LIMIT, Spec, Tar
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::item::arguments;
+use super::item::{arguments, has_here_document};
 use super::options::SpecOptions;
 use super::run::{self, QUEUED_REPORT_DELAY, RECONNECT_DEADLINE, problem};
 
@@ -60,6 +60,10 @@ pub(super) async fn run(
         return Err(Failure::new("`map` sets the label map").remedy("name it with --key").code(2));
     }
     template.check().map_err(|error| Failure::new(error.to_string()).code(2))?;
+    if has_here_document(&template.cmd) && !template.cmd.contains("$1") {
+        let reason = "`map` doesn't replace {} in a command with a here-document";
+        return Err(Failure::new(reason).remedy("use \"$1\" for the item").code(2));
+    }
     let filter = Filter { labels: [(LABEL.into(), template.key.clone())].into(), ..<_>::default() };
     let batch = Batch {
         client,
@@ -154,7 +158,7 @@ impl Batch<'_> {
 
     /// Returns the task for a line, unless it is empty or can't be an argument.
     async fn task(&self, line: &[u8], number: u64) -> Option<Spec> {
-        let line = Some(line).filter(|line| !line.is_empty())?;
+        let line = Some(line.strip_suffix(b"\r").unwrap_or(line)).filter(|it| !it.is_empty())?;
         self.items.fetch_add(1, Relaxed);
         let problem = match str::from_utf8(line) {
             _ if LINE_LIMIT <= line.len() => "is longer than 128 KiB",
