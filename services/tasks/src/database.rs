@@ -4,6 +4,7 @@ mod migration;
 pub(crate) mod state;
 mod tls;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -214,7 +215,7 @@ impl Database {
         };
         let options: AnyConnectOptions =
             url.parse().context("expected a file path or a postgres:// URL")?;
-        let mut options = interpret_as_libpq(options).disable_statement_logging();
+        let mut options = interpret_as_libpq(options)?.disable_statement_logging();
         let relay = tls::relay(&mut options)?;
         let reader = AnyPoolOptions::new().max_connections(READERS).test_before_acquire(false);
         let reader = reader.after_connect(move |connection, _| {
@@ -299,14 +300,22 @@ impl Database {
     }
 }
 
-/// Makes sqlx treat a URL's TLS parameters as `psql` does.
-fn interpret_as_libpq(mut options: AnyConnectOptions) -> AnyConnectOptions {
+/// Makes sqlx treat a URL's TLS parameters as `psql` does, or at least as strictly.
+fn interpret_as_libpq(mut options: AnyConnectOptions) -> anyhow::Result<AnyConnectOptions> {
     let url = &mut options.database_url;
-    let pairs: Vec<_> = url.query_pairs().into_owned().collect();
-    let has_root = pairs.iter().any(|(name, _)| name == "sslrootcert");
+    let mut pairs: BTreeMap<_, _> = url.query_pairs().into_owned().collect();
+    let has_root = pairs.contains_key("sslrootcert");
+    // sqlx can't bind the login to the connection. A verified certificate also rules out a relay.
+    if pairs.remove("channel_binding").is_some_and(|value| value == "require") {
+        let mode = pairs.entry("sslmode".to_owned()).or_default();
+        *mode = if has_root && mode != "verify-full" { "verify-ca" } else { "verify-full" }.into();
+    }
     url.set_query(None);
     for (name, value) in &pairs {
         let value = match (&**name, &**value) {
+            ("sslcrl" | "sslcrldir" | "require_auth", _) | ("gssencmode", "require") => {
+                bail!("the master cannot enforce the URL's parameter {name}; remove it")
+            }
             // sqlx can't use an encrypted key, and logs the values of parameters that it ignores.
             ("sslpassword", _) => continue,
             ("sslmode", "require") if has_root => "verify-ca",
@@ -314,7 +323,7 @@ fn interpret_as_libpq(mut options: AnyConnectOptions) -> AnyConnectOptions {
         };
         url.query_pairs_mut().append_pair(name, value);
     }
-    options
+    Ok(options)
 }
 
 /// Names the cause if a prepared statement already exists (42P05) or has vanished (26000).
@@ -430,10 +439,15 @@ mod tests {
             ("sslmode=require&sslrootcert=ca", "sslmode=verify-ca&sslrootcert=ca"),
             ("sslmode=verify-full&sslrootcert=ca", "sslmode=verify-full&sslrootcert=ca"),
             ("sslpassword=secret&sslmode=require", "sslmode=require"),
+            ("sslmode=require&channel_binding=require", "sslmode=verify-full"),
+            ("sslrootcert=ca&channel_binding=require", "sslmode=verify-ca&sslrootcert=ca"),
+            ("sslmode=require&channel_binding=prefer", "sslmode=require"),
         ] {
             let options = format!("postgres://host/tasks?{given}").parse().unwrap();
-            assert_eq!(interpret_as_libpq(options).database_url.query(), Some(used));
+            assert_eq!(interpret_as_libpq(options).unwrap().database_url.query(), Some(used));
         }
+        let options = "postgres://host/tasks?sslcrl=revoked".parse().unwrap();
+        assert!(interpret_as_libpq(options).unwrap_err().to_string().contains("sslcrl"));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::notifier::Notifier;
 use crate::rest;
 use crate::service::Service;
 use crate::task::{WORKER_LABEL, check_name};
-use crate::worker::{Config, Limits, Worker};
+use crate::worker::{Config, Limits, Worker, default_session_path};
 
 const WORKER_ADDRESS: &str = "127.0.0.1:50052";
 /// How many bytes of an attempt's output a worker prints. The master stores the rest.
@@ -99,7 +99,7 @@ chassis::settings! {
         variables: Vec<String> = "",
         /// A file, not shared with other workers, that lets this worker confirm after a crash that
         /// its commands have ended, so that they can be retried before the lease expires. Results
-        /// that no master has received yet are kept beside it. The default is a temporary file.
+        /// that no master has received yet are kept beside it. The default is in /var/tmp.
         session_file: Option<String> = "",
         /// The number of tasks that this worker runs at once.
         slots: u32 = "4" in 1..,
@@ -270,7 +270,7 @@ async fn serve_worker(mut chassis: Chassis) -> anyhow::Result<()> {
     let is_default = settings.address.is_none() && chassis.common.listen.is_none();
     // No other process of this machine has the same address. Windows forbids `:` in a name.
     let session_file = format!("ensemble-task-worker-{}", chassis.address).replace(':', "-");
-    let session_file = std::env::temp_dir().join(session_file);
+    let session_file = default_session_path(&session_file);
     let has_random_port = is_default && chassis.listen_on_any_port().await?;
     let token = match (settings.worker_token.clone(), settings.worker_token_file.clone()) {
         (None, None) => TokenSource::new(settings.token.clone(), settings.token_file.clone()),

@@ -39,6 +39,7 @@ use self::attempt::Runner;
 use self::batch_limit::BatchLimit;
 use self::masters::Masters;
 use self::session_file::SessionFile;
+pub(crate) use self::session_file::default_session_path;
 use self::spool::Spool;
 use crate::access::TokenSource;
 use crate::client::master_connection::{Incoming, MasterConnection, Renewal, connect};

@@ -71,9 +71,40 @@ impl SessionFile {
     }
 }
 
+/// Returns where a session file with this name goes by default. A reboot may empty /tmp, and the
+/// tasks whose results were there would run again.
+pub(crate) fn default_session_path(name: &str) -> PathBuf {
+    let temporary = std::env::temp_dir();
+    let durable = Path::new("/var/tmp");
+    let is_volatile = temporary == Path::new("/tmp") && durable.is_dir();
+    choose_directory(name, &temporary, is_volatile.then_some(durable)).join(name)
+}
+
+/// Earlier releases used the temporary directory, so it stays in use while their files are there.
+fn choose_directory<'a>(name: &str, temporary: &'a Path, durable: Option<&'a Path>) -> &'a Path {
+    let names = [name.to_owned(), format!("{name}.2")];
+    let is_there = |name| temporary.join(name).symlink_metadata().is_ok_and(|it| is_own(&it));
+    durable.filter(|_| !names.iter().any(is_there)).unwrap_or(temporary)
+}
+
 /// Rejects a file that holds something other than a session id, so that it isn't overwritten. The
 /// file is never synced, so a power cut may have left zeros in it.
 pub(super) fn check(session: &str) -> anyhow::Result<()> {
     let is_id = session.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == 0);
     is_id.then_some(()).ok_or_else(|| chassis::stored::undecodable("it holds no session id"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durable_directory_is_used_unless_an_earlier_release_has_left_a_file() {
+        let temporary = tempfile::tempdir().unwrap();
+        let durable = Path::new("durable");
+        let chosen = || choose_directory("worker", temporary.path(), Some(durable));
+        assert_eq!(chosen(), durable);
+        std::fs::write(temporary.path().join("worker"), "").unwrap();
+        assert_eq!(chosen(), temporary.path());
+    }
 }

@@ -67,6 +67,8 @@ async fn binary_and_large_output_arrives_as_it_was_written() {
     assert!(output.starts_with(b"head") && output.ends_with(b"tail"));
     let incomplete = cluster.shell().fail("run -- seq 100000", 1).await;
     assert_eq!(incomplete, "task 5 succeeded, but its output is incomplete");
+    assert_eq!(cluster.shell().fail("output 5", 1).await, "the output of task 5 is incomplete");
+    cluster.shell().succeed("output 3").await;
 }
 
 #[tokio::test]

@@ -76,6 +76,19 @@ async fn request_from_the_original_spec_runs_a_command() {
 }
 
 #[tokio::test]
+async fn batch_is_a_list_of_objects() {
+    let cluster = JobRunner::start(0, &[]);
+    cluster.client().workers().await.unwrap();
+    let post = async |body| send(&cluster, "POST /tasks/batch", JSON, body).await;
+    for body in [r#"[{"cmd":"a"},["b"]]"#, r#"{"cmd":"a"}"#] {
+        assert_eq!(post(body).await.status, 400, "{body}");
+    }
+    assert_eq!(post(r#"[{"cmd":"a"},{"cmd":"b"}]"#).await.status, 202);
+    let list = send(&cluster, "GET /tasks", "", "").await.json();
+    assert_eq!(list.as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
 async fn invalid_requests_get_problem_details() {
     let cluster = JobRunner::start(0, &[]);
     cluster.client().workers().await.unwrap();

@@ -144,7 +144,11 @@ impl Run for Tasks {
                     // Fails quickly if no master is reachable.
                     client.show(id).await?;
                 }
-                run::print(&client, id, attempt, follow, session, &mut false).await?;
+                let mut is_incomplete = false;
+                run::print(&client, id, attempt, follow, session, &mut is_incomplete).await?;
+                if is_incomplete {
+                    return Err(Failure::new(format!("the output of task {id} is incomplete")));
+                }
             }
             Self::Cancel(filter) => {
                 let count = client.cancel(filter.read()?).await?;
