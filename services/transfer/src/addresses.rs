@@ -96,7 +96,12 @@ impl From<SocketAddr> for Addresses {
 ///
 /// The operating system has no socket for it.
 pub fn bind_for(address: SocketAddr) -> io::Result<UdpSocket> {
-    UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
+    UdpSocket::bind(match (address.is_ipv4(), address.ip().is_loopback()) {
+        (true, true) => "127.0.0.1:0",
+        (true, false) => "0.0.0.0:0",
+        (false, true) => "[::1]:0",
+        (false, false) => "[::]:0",
+    })
 }
 
 /// Pings until one address responds, or at most `silent_limit` are still silent.

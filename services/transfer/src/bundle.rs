@@ -68,13 +68,17 @@ pub(crate) fn write_page(top: &Path, page: &Page, bundle: &mut impl Write) -> io
     let started = Instant::now();
     let mut position = 0;
     let mut size = 0;
-    let mut has_advanced = false;
+    // Set once the page has advanced. Every page lists its directories again, so the time that
+    // this took must not leave a large directory with one file per page.
+    let mut end = None::<Instant>;
     walk(top, &page.from, &mut |mut item| {
         let is_full = PAGE_ENTRIES <= position || FULL_BUNDLE <= size;
-        if has_advanced && (is_full || PAGE_TIME <= started.elapsed()) {
+        if end.is_some_and(|end| is_full || end <= Instant::now()) {
             return Line::Next(item.name).write(&[], bundle).map(ControlFlow::Break);
         }
-        has_advanced = !is_before(&item.name, &page.from);
+        if !is_before(&item.name, &page.from) {
+            end.get_or_insert_with(|| Instant::now() + PAGE_TIME.max(started.elapsed()));
+        }
         // A client that wants an unreadable file asks for it alone, and gets the error then.
         let bytes = item.is_small_file().then(|| item.read(top).ok()).flatten().flatten();
         size += bytes.as_ref().map_or(0, Vec::len) as u64;

@@ -152,7 +152,7 @@ impl Client {
         self.put_regular(file, name, resume, on_progress)
     }
 
-    /// Reads a stream to its end, and sends it.
+    /// Reads a stream to its end, and sends it unless it is empty.
     pub fn put_stream(
         &self,
         stream: impl io::Read,
@@ -161,6 +161,11 @@ impl Client {
     ) -> anyhow::Result<Summary> {
         check(name)?;
         let file = spool(stream).with_context(|| name.to_owned())?;
+        // A pipe doesn't tell us whether its writer has failed, but this is the usual sign.
+        ensure!(
+            0 < file.metadata()?.len(),
+            "the input is empty, so {name} was left as it is; check the command that writes to it"
+        );
         #[expect(clippy::disallowed_methods, reason = "waits for a signal that may never come")]
         std::thread::sleep(END_OF_STREAM_DELAY);
         ensure!(on_progress(&View::default()), "interrupted");

@@ -275,6 +275,8 @@ fn a_pipe_is_sent_whole() {
     thread::spawn(move || writer.write_all(&content(200_000)));
     let pipe = File::from(OwnedFd::from(reader));
     server.client().put(pipe, "a", false, &mut |_| true).expect("sent");
+    let empty = File::from(OwnedFd::from(std::io::pipe().expect("a pipe").0));
+    server.client().put(empty, "a", false, &mut |_| true).expect_err("its writer has failed");
     assert!(server.stored("a").is_some_and(|stored| stored == content(200_000)));
 }
 

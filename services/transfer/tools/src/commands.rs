@@ -189,14 +189,7 @@ async fn put(session: &Session, mut paths: Vec<PathBuf>, options: &Options) -> R
         let sent = name.clone();
         let work = move |on_progress: OnProgress<'_>| {
             if is_stdin {
-                let mut input = std::io::stdin().lock();
-                // A pipe doesn't tell us whether its writer has failed, but this is the usual sign.
-                anyhow::ensure!(
-                    !std::io::BufRead::fill_buf(&mut input)?.is_empty(),
-                    "standard input is empty, so {sent} was left as it is; check the command that \
-                     writes to the pipe"
-                );
-                client.put_stream(input, &sent, on_progress)
+                client.put_stream(std::io::stdin().lock(), &sent, on_progress)
             } else {
                 client.put_path(&path, &sent, resume, on_progress)
             }
