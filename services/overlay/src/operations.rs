@@ -6,7 +6,7 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{PathBuf, absolute};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
 use chassis::Environment;
@@ -25,6 +25,10 @@ use crate::service::{Operations, Responses};
 const LINE_LIMIT: usize = 1 << 20;
 /// How much of the end of an operation's standard error is reported, in bytes.
 const ERROR_LIMIT: usize = 2 << 10;
+/// Every message wakes three more processes, so lines wait until they have this many bytes, or
+/// until this long after the last message.
+const BATCH_BYTES: usize = 128 << 10;
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// How many messages an operation may be ahead of the network.
 const AHEAD_LIMIT: usize = 4;
 

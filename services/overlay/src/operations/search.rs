@@ -15,11 +15,8 @@ use grep_searcher::{Searcher, SearcherBuilder, Sink, SinkMatch};
 use tokio::task::JoinSet;
 use walkdir::{DirEntry, WalkDir};
 
-use super::{LINE_LIMIT, Lines, Output};
+use super::{BATCH_BYTES, BATCH_DELAY, LINE_LIMIT, Lines, Output};
 
-/// Lines are sent when they have this many bytes, or have waited for this long.
-const BATCH_BYTES: usize = 64 << 10;
-const BATCH_DELAY: Duration = Duration::from_millis(20);
 const THREADS_LIMIT: usize = 8;
 /// Limits the memory that a pattern may take, in bytes.
 const PATTERN_LIMIT: usize = 10 << 20;
