@@ -32,7 +32,9 @@ def test_containers_query_a_read_only_mount(images, request):
         assert (result.returncode, result.stderr.count("Read-only file system")) == (3, 3)
 
 
-def test_python_worker_takes_part_in_queries(tmp_path):
+def test_python_worker_takes_part_in_queries(tmp_path, monkeypatch):
+    monkeypatch.setenv("OVERLAY_FAILURE_TIMEOUT_MS", "60000")
+
     def query(request: bytes, context: grpc.ServicerContext):
         # A QueryResponse with only its field `text`.
         yield b"\x1a\x07one\ntwo"
@@ -64,6 +66,7 @@ def test_reader_may_pause_for_longer_than_a_ping_may_take(tmp_path, monkeypatch)
     (tmp_path / "count").write_text("#!/bin/sh\nexec seq 1000000\n")
     (tmp_path / "count").chmod(0o755)
     monkeypatch.setenv("OVERLAY_OPERATIONS", str(tmp_path))
+    monkeypatch.setenv("OVERLAY_FAILURE_TIMEOUT_MS", "60000")
     with cli.up("overlay", tmp_path):
         wait_until("all respond", lambda: cli.ensemble("overlay", "forward", "hello"))
         line = f"{cli.build()} overlay query count | (sleep 60; wc -l)"

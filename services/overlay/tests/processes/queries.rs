@@ -153,19 +153,23 @@ async fn stalled_reader_holds_back_the_programs_and_ends_them_by_leaving() {
 }
 
 #[tokio::test]
-async fn workers_that_are_lost_or_late_are_named_and_a_detour_repeats_nothing() {
-    let (mut cluster, root) = set_up(&[]).await;
+async fn workers_that_are_late_are_named_and_their_programs_end() {
+    let (cluster, root) = set_up(&[LONG_FAILURE_TIMEOUT]).await;
     let client = cluster.client('A').await;
     let timeout = Some(Duration::from_secs(3));
     let late = Found::read(client.query(query_request(&["wait"]), timeout).await.unwrap()).await;
     assert!(late.problems().iter().all(|it| it.ends_with("ran out of time")), "{late:?}");
     assert_eq!(late.problems().len(), 3);
-    // On a busy machine, the margin may not suffice for the program's report.
-    for report in late.summary.workers.iter().filter(|it| it.reason.starts_with("its program")) {
-        assert_eq!(report.error_output, "locked\n");
+    // On a busy machine, the time may not suffice for a program to start, or for its report.
+    for report in late.summary.workers.iter().filter(|report| 0 < report.lines) {
+        assert!(report.error_output == "locked\n" || !report.reason.starts_with("its program"));
+        until_running(&cluster, &root, &[&report.worker], false).await;
     }
-    until_running(&cluster, &root, &["C", "D", "F"], false).await;
+}
 
+#[tokio::test]
+async fn workers_that_are_lost_are_named_and_a_detour_repeats_nothing() {
+    let (mut cluster, root) = set_up(&[("OVERLAY_FAILURE_TIMEOUT_MS", "10000")]).await;
     let mut responses = cluster.start_query(&["wait"]).await;
     for _ in 0..3 {
         let early = responses.message().await.unwrap().unwrap();

@@ -5,7 +5,7 @@ use proto::compat::overlay_node_server::{OverlayNode, OverlayNodeServer};
 use proto::compat::{MetricsRequest, MetricsResponse, Request, Response};
 use tonic::Status;
 
-use crate::cluster::{Overlay, TIMEOUT, process};
+use crate::cluster::{LONG_FAILURE_TIMEOUT, Overlay, TIMEOUT, process};
 
 struct OwnWorker;
 
@@ -30,7 +30,7 @@ impl OverlayNode for OwnWorker {
 
 #[tokio::test]
 async fn own_worker_takes_part_until_ours_returns() {
-    let mut cluster = Overlay::start(&[]).await;
+    let mut cluster = Overlay::start(&[LONG_FAILURE_TIMEOUT]).await;
     cluster.nodes.kill('F');
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let server = tonic::transport::Server::builder().add_service(OverlayNodeServer::new(OwnWorker));
