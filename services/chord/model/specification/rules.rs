@@ -22,7 +22,7 @@ pub(crate) enum Rule {
     DiscardOnlyOnce,
     /// The candidate fetches the items of the old voters that have promised.
     Fetch,
-    /// It copies the result to its whole group.
+    /// It copies the result to a quorum of its group.
     Copy,
     /// It tells the old voters and the new ones about its group before it commits.
     Accept,

@@ -265,7 +265,8 @@ impl Voting {
         let election = candidate.election;
         let ids = election.ids.iter();
         let needed = candidate.needed();
-        let all = |sets: &[Set]| ids.clone().all(|id| needed.is_subset(sets[id]));
+        let is_fetched = ids.clone().all(|id| needed.is_subset(candidate.fetched[id]));
+        let is_copied = ids.clone().all(|id| self.is_quorum(candidate.stored[id], election));
         let has_all_votes = needed.is_subset(candidate.done);
         candidate.stage = match candidate.stage {
             Stage::Prepare => {
@@ -275,8 +276,8 @@ impl Voting {
                 Stage::Discard
             }
             Stage::Discard if has_all_votes || !self.has(Rule::Discard) => Stage::Fetch,
-            Stage::Fetch if all(&candidate.fetched) || !self.has(Rule::Fetch) => Stage::Copy,
-            Stage::Copy if all(&candidate.stored) || !self.has(Rule::Copy) => Stage::Accept,
+            Stage::Fetch if is_fetched || !self.has(Rule::Fetch) => Stage::Copy,
+            Stage::Copy if is_copied || !self.has(Rule::Copy) => Stage::Accept,
             Stage::Accept if has_all_votes || !self.has(Rule::Accept) => Stage::Commit,
             Stage::Discard | Stage::Fetch | Stage::Copy | Stage::Accept | Stage::Commit => {
                 return None;
