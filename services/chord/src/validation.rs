@@ -78,7 +78,7 @@ impl RingConfig {
 
     fn request(&self, request: &PeerRequest) -> Validation {
         match request {
-            PeerRequest::GetInfo | PeerRequest::Notify => Ok(()),
+            PeerRequest::GetInfo | PeerRequest::Notify | PeerRequest::Preload => Ok(()),
             PeerRequest::NextHop { id, excluded } => {
                 self.id(*id)?;
                 each(excluded, EXCLUDED_LIMIT, |id| self.id(*id))
@@ -136,6 +136,7 @@ impl RingConfig {
             PeerResponse::Replicated
             | PeerResponse::Keys(None)
             | PeerResponse::HandedOver(_)
+            | PeerResponse::Preloaded(_)
             | PeerResponse::WrongProposal
             | PeerResponse::Compared(None) => Ok(()),
             PeerResponse::Compared(Some(buckets)) => {

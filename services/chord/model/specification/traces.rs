@@ -196,6 +196,7 @@ impl Replay {
             | PeerResponse::NextHop(_)
             | PeerResponse::Executed(_)
             | PeerResponse::Assignments(_)
+            | PeerResponse::Preloaded(_)
             | PeerResponse::Keys(_)
             | PeerResponse::HandedOver(_) => return None,
         };
@@ -430,6 +431,7 @@ fn run(seed: u64) -> State {
     let count = random.random_range(3..=6);
     let nodes = (0..NODES as u64).map(NodeId).choose_multiple(&mut random, count);
     let copies = random.random_range(2..=3);
+    let preload_bytes = if seed.is_multiple_of(2) { 0 } else { u64::MAX };
     let replay = Arc::new(Mutex::new(Replay {
         voting: Voting { copies, without: None },
         state: State::new(NODES, NODES, nodes[0].0 as usize),
@@ -453,6 +455,7 @@ fn run(seed: u64) -> State {
                 stabilize_interval: ROUND,
                 rpc_timeout: ROUND,
                 max_timeouts: 2,
+                preload_bytes,
                 create_after: contacts.is_empty().then_some(Duration::ZERO),
                 ..Config::new(peer(me), BITS)
             };

@@ -172,6 +172,7 @@ fn label_request(request: &PeerRequest) -> Label {
         PeerRequest::GetAssignments(interval) => {
             routine(ELECTION, vec![call("get the group"), ("ids", format!("{interval:?}"))])
         }
+        PeerRequest::Preload => routine(COPY, vec![call("preload")]),
         PeerRequest::PullKeys { .. } => routine(KEYS, vec![call("pull keys")]),
         PeerRequest::HandOver(items) => moved_keys(items),
         PeerRequest::Replicate(_, items) => {
@@ -220,6 +221,7 @@ fn label_response(response: &PeerResponse) -> Label {
         }
         PeerResponse::Keys(items) => moved_keys(items.as_deref().unwrap_or_default()),
         PeerResponse::HandedOver(is_taken) => routine(KEYS, vec![("taken", is_taken.to_string())]),
+        PeerResponse::Preloaded(is_done) => copy(if *is_done { "take over" } else { "wait" }),
         PeerResponse::WrongProposal => copy("wrong term"),
         PeerResponse::Replicated => copy("stored"),
         PeerResponse::Compared(None) => copy("same keys"),

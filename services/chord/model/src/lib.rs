@@ -35,8 +35,8 @@ use anyhow::{Context as _, Result, ensure};
 use chord_protocol::PeerRequest::{Execute, HandOver, Replicate};
 use chord_protocol::PeerResponse::{Executed, Keys, Reconciled};
 use chord_protocol::{
-    Action, Additions, Body, Chord, Config, Id, IdSpace, Item, Message, Mode, Notification,
-    Operation, Outcome, Peer, Record, Request, Timer, Totals, VALUE_LIMIT, View,
+    Action, Additions, Body, Chord, Config, ITEMS_BYTES, Id, IdSpace, Item, Message, Mode,
+    Notification, Operation, Outcome, Peer, Record, Request, Timer, Totals, VALUE_LIMIT, View,
 };
 use protocol::{NodeId, Protocol as _};
 use rand::SeedableRng as _;
@@ -143,6 +143,11 @@ impl Model for ChordModel {
             "Obsolete records before a checkpoint, bytes",
             [0, MEMORY_BYTES, MEMORY_BYTES],
         ),
+        Parameter::advanced(
+            "preload",
+            "Bytes above which keys are copied outside of elections",
+            [0, ITEMS_BYTES as u64, MEMORY_BYTES],
+        ),
         Parameter::advanced("lookups", "Concurrent lookups per node", [1, 4_096, 4_096]),
         Parameter::advanced("padding", "Bytes added to each value", [0, 0, VALUE_LIMIT as u64 / 2]),
         Parameter::advanced("signals", "Remove nodes with SIGTERM, 0 or 1", [0, 0, 1]),
@@ -238,6 +243,7 @@ impl Model for ChordModel {
             create_after: Some(setup.duration("create_after")),
             bytes_limit: if is_small { setup.number("memory") } else { MEMORY_BYTES },
             checkpoint_bytes: setup.number("checkpoint"),
+            preload_bytes: setup.number("preload"),
             tombstone_ttl: setup.duration("tombstone"),
             max_lookups: setup.number("lookups") as usize,
             ..Config::new(peer(me), self.id_space.bits())

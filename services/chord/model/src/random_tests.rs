@@ -147,7 +147,7 @@ pub(crate) const ALL: &[RandomTest<ChordModel>] = &[
     // One message holds at most two items.
     RandomTest {
         name: "large-values",
-        seeds: 20,
+        seeds: 30,
         setup: |random| {
             let nodes = random.random_range(1..=7).min(4);
             let padding = VALUE_LIMIT * 2 / 5;
@@ -245,10 +245,11 @@ fn setup(random: &mut StdRng, changes: &str) -> String {
     let nodes = random.random_range(1..=7);
     let replicas = one_of(random, &[2, 2, 2, 3, 3, 4]);
     let fast_start = if nodes % 2 == 0 { 400 } else { 0 };
+    let preload = if bits % 16 == 0 { "preload=0" } else { "" };
     format!(
         "nodes={nodes} pool=9 random_bits={bits} replicas={replicas} stabilize=100 deadline=6 \
          timeouts=2 create_after=1000 tombstone=840 latency=1 jitter=0 warm_up=0 \
-         checkpoint=20000 check_elections=1 fast_start={fast_start} {changes}"
+         checkpoint=20000 check_elections=1 fast_start={fast_start} {preload} {changes}"
     )
 }
 
@@ -270,8 +271,9 @@ fn liveness_setup(random: &mut StdRng) -> String {
     let latency = one_of(random, &[1, 1, 5, 20, 40]);
     let bandwidth = one_of(random, &[0, 0, 10, 100]);
     let recursive = random.random_range(0..=1);
+    let preload = if bandwidth == 0 { "" } else { "preload=0" };
     format!(
-        "nodes={nodes} replicas={replicas} random_bits=16 recursive={recursive} \
+        "nodes={nodes} replicas={replicas} random_bits=16 recursive={recursive} {preload} \
          latency={latency} jitter=20 bandwidth={bandwidth} padding=2000 hints=50 check_elections=1"
     )
 }

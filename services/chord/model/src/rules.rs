@@ -257,6 +257,12 @@ pub(crate) const RESUME: Rule = rule!(
     resume,
     "self.phase = Phase::Member"
 );
+pub(crate) const PRELOAD: Rule = rule!(
+    "A node gets a copy of many keys before it takes them over",
+    "protocol/src/replicated/preloading.rs",
+    on_preload,
+    "let has_quorum"
+);
 pub(crate) const TELL_GROUP: Rule =
     rule!(GROUP_TEXT, "protocol/src/replicated.rs", respond, "PeerRequest::GetAssignments");
 pub(crate) const LEARN_GROUP: Rule =

@@ -257,6 +257,7 @@ fn received_request(step: &Step<'_>, from: NodeId, request: &PeerRequest) -> Sen
             let rule = if is_first { rules::COMPARE } else { rules::RECONCILE };
             (format!("compares keys with {from}"), rule)
         }
+        PeerRequest::Preload => (format!("is asked for {from}'s future keys"), rules::PRELOAD),
         PeerRequest::PullKeys { .. } => (format!("is asked for {from}'s keys"), rules::GIVE_KEYS),
         PeerRequest::HandOver(items) if items.is_empty() => {
             (format!("hears that {from} has no keys to hand over"), rules::TAKE_OVER)
@@ -299,6 +300,8 @@ fn received_response(step: &Step<'_>, from: NodeId, response: &PeerResponse) -> 
         PeerResponse::Compared(_) | PeerResponse::Reconciled { .. } => {
             (format!("has compared keys with {from}"), rules::REPAIR)
         }
+        PeerResponse::Preloaded(true) => ("may take over its ids".to_owned(), rules::PRELOAD),
+        PeerResponse::Preloaded(false) => (format!("waits for {from}'s keys"), rules::PRELOAD),
         PeerResponse::Keys(Some(items)) if !items.is_empty() => {
             return received_keys(step, from, items, rules::TAKE_KEYS);
         }

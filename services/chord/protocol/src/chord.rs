@@ -201,7 +201,7 @@ impl Protocol for Chord {
     fn step(&mut self, now: Duration, input: Input<Self>, out: &mut Outbox<Self>) {
         let ring = &mut self.ring;
         ring.set_time(now);
-        ring.set_has_space(self.storage.items().bytes() < ring.config().bytes_limit);
+        ring.set_bytes(self.storage.items().bytes());
         match input {
             Input::Start => {
                 self.storage.on_start(ring);

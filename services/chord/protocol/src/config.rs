@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{IdSpace, Peer};
+use crate::{ITEMS_BYTES, IdSpace, Peer};
 
 /// One switch per addition. Each addition has a file and a lesson with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +88,8 @@ pub struct Config {
     pub bytes_limit: u64,
     /// A checkpoint begins when the records exceed twice the size of the items by this many bytes.
     pub checkpoint_bytes: u64,
+    /// A node with more bytes of items than this copies them outside of elections.
+    pub preload_bytes: u64,
     /// The minimum time for which a removed key's tombstone is kept.
     pub tombstone_ttl: Duration,
     /// The maximum number of concurrent lookups; further operations are rejected. With many more,
@@ -112,6 +114,7 @@ impl Config {
             create_alone_after: Duration::ZERO,
             bytes_limit: 256 << 20,
             checkpoint_bytes: 16 << 20,
+            preload_bytes: ITEMS_BYTES as u64,
             tombstone_ttl: Duration::from_secs(600),
             max_lookups: 128,
         }

@@ -57,6 +57,8 @@ pub enum PeerRequest {
     },
     /// Lists the sender's items in this page, and requests the differences.
     Reconcile(Proposal, Page),
+    /// The sender wants the items of its ids before it becomes the receiver's predecessor.
+    Preload,
     /// The sender is leaving.
     Leave {
         /// The node before it.
@@ -79,6 +81,7 @@ impl Debug for PeerRequest {
         match self {
             Self::GetInfo => f.write_str("GetInfo"),
             Self::Notify => f.write_str("Notify"),
+            Self::Preload => f.write_str("Preload"),
             Self::NextHop { id, excluded } => write!(f, "NextHop({id:?}, {excluded:?})"),
             Self::Execute { attempt: None, operation } => write!(f, "Execute({operation:?})"),
             Self::Execute { attempt: Some(Attempt { write, since }), operation } => {
@@ -118,7 +121,8 @@ pub enum Step {
         /// How long no other node may serve the interval.
         lease: Duration,
         /// The whole group has the writes below this counter, so their tombstones may expire.
-        replicated: u64,
+        /// `None` while a node still lacks items from earlier terms.
+        replicated: Option<u64>,
     },
 }
 
@@ -172,6 +176,8 @@ pub enum PeerResponse {
         /// Whether the requester lacks more items than these.
         more: bool,
     },
+    /// To `Preload`: whether the requester has no reason to wait any longer.
+    Preloaded(bool),
     /// To `PullKeys`: the next keys; `None` if the requester must ask again later.
     Keys(Option<Vec<Item>>),
     /// To `HandOver`: whether the node has taken the keys.
@@ -193,6 +199,17 @@ pub struct NodeInfo {
     pub has_space: bool,
     /// Whether it has given up its ids for now.
     pub is_aside: bool,
+    /// Whether it has more than [`Config::preload_bytes`](crate::Config::preload_bytes).
+    pub has_many_keys: bool,
+    /// Whether it is waiting for its keys, and will be a member afterward.
+    pub is_preloading: bool,
+}
+
+impl NodeInfo {
+    /// Whether a new group may include it.
+    pub(crate) fn accepts_keys(&self) -> bool {
+        self.member || self.is_preloading
+    }
 }
 
 /// Summarizes a set of items.

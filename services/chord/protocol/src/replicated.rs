@@ -16,6 +16,7 @@
 //! | `voting` | the voter's side of an election |
 //! | `journal` | what a node syncs to its disk before it votes or acknowledges |
 //! | `anti_entropy` | finds and repairs differences between two nodes |
+//! | `preloading` | copies many keys outside of elections, so that they stay available |
 //! | `range_map` | a map from every id to a value, stored as ranges |
 //!
 //! # Guarantees
@@ -32,15 +33,17 @@
 //! group). Unless a majority of the group keeps its disks, the interval is unavailable until the
 //! operator gives up on those nodes.
 //!
-//! An interval is also unavailable while an election copies its keys. Leases assume that clock
-//! rates differ by less than 10%, and every node assumes that no disk returns to an earlier state.
-//! The store's size limit blocks saves, but doesn't stop an election from copying keys. A message
-//! that is delayed for longer than [`Config::tombstone_ttl`] can bring back a removed key. Listing
-//! keys is not linearizable, because a listing also shows writes that are still in progress.
+//! An election must copy an interval's keys first if its candidate, or all but r − 1 nodes of the
+//! new group, lack them. Leases assume that clock rates differ by less than 10%, and every node
+//! assumes that no disk returns to an earlier state. The store's size limit blocks saves, but
+//! doesn't stop an election from copying keys. A message that is delayed for longer than
+//! [`Config::tombstone_ttl`] can bring back a removed key. Listing keys is not linearizable,
+//! because a listing also shows writes that are still in progress.
 
 mod anti_entropy;
 mod election;
 mod journal;
+mod preloading;
 mod promises;
 mod range_map;
 mod replication;
@@ -55,6 +58,7 @@ use self::anti_entropy::Repair;
 pub use self::election::Stage;
 use self::election::{ELECTIONS_LIMIT, PendingVote, Term};
 use self::journal::{AfterSync, Journal};
+use self::preloading::Preloading;
 use self::replication::{RecentWrites, Write};
 pub use self::voting::StoredVotes;
 use self::voting::Votes;
@@ -91,6 +95,7 @@ pub(crate) struct ReplicatedStore {
     forgotten: BTreeSet<Voter>,
     /// The intervals that it has taken over although acknowledged writes may have been lost.
     damaged: Vec<Interval>,
+    preloading: Preloading,
 
     votes: Votes,
     /// Whether the node is leaving only because its process has to stop.
@@ -112,6 +117,8 @@ enum Purpose {
     Replicate((Id, Key), Version),
     /// Compares and repairs keys.
     Repair(Proposal),
+    /// Asks the successor for this node's future keys.
+    Preload,
 }
 
 impl ReplicatedStore {
@@ -142,6 +149,7 @@ impl ReplicatedStore {
             elections_left: ELECTIONS_LIMIT,
             forgotten: BTreeSet::new(),
             damaged: Vec::new(),
+            preloading: Preloading::default(),
             votes: Votes::new(id_space, votes),
             is_stopping: false,
             inquiries: BTreeMap::new(),
@@ -153,6 +161,7 @@ impl ReplicatedStore {
             Purpose::PreVote(_) => |response| matches!(response, PeerResponse::Info(_)),
             Purpose::Vote(_) => |response| matches!(response, PeerResponse::Voted(_)),
             Purpose::Inquire => |response| matches!(response, PeerResponse::Assignments(_)),
+            Purpose::Preload => |response| matches!(response, PeerResponse::Preloaded(_)),
             Purpose::Replicate(..) | Purpose::Repair(_) => |response| {
                 matches!(
                     response,
@@ -182,12 +191,13 @@ impl Storage for ReplicatedStore {
     }
 
     /// A node is the first voter of its own group, the second of its predecessor's, and so on. It
-    /// has all its keys when a committed group has it at each of these positions. A group that
-    /// it knows only from its disk doesn't count, because that group may have been replaced.
+    /// has all its keys when a committed group has it at each of these positions, and has
+    /// finished copying. A group that it knows only from its disk doesn't count, because that group
+    /// may have been replaced.
     fn has_all_keys(&self, ring: &RingHandle) -> bool {
         let Some(term) = self.leased_term(ring) else { return false };
         let assignments = self.votes.assignments.all().into_iter();
-        let current = assignments.filter(|(part, _)| *self.votes.has_confirmed.get(part.to));
+        let current = assignments.filter(|(part, _)| *self.votes.is_complete.get(part.to));
         let committed = current.filter(|(_, assignment)| assignment.is_committed);
         let groups = committed.flat_map(|(_, assignment)| &assignment.groups);
         let position = |group: &Group| group.voters.iter().position(|voter| *voter == self.voter);
@@ -225,7 +235,7 @@ impl Storage for ReplicatedStore {
 
     fn respond(
         &mut self,
-        _: &Peer,
+        from: &Peer,
         request: PeerRequest,
         ring: &mut RingHandle,
     ) -> Option<PeerResponse> {
@@ -245,6 +255,7 @@ impl Storage for ReplicatedStore {
                 self.on_compare(proposal, interval, fingerprint)
             }
             PeerRequest::Reconcile(proposal, page) => self.on_reconcile(proposal, &page, ring),
+            PeerRequest::Preload => PeerResponse::Preloaded(self.on_preload(from, ring)),
             PeerRequest::GetInfo
             | PeerRequest::Notify
             | PeerRequest::NextHop { .. }
@@ -281,6 +292,7 @@ impl Storage for ReplicatedStore {
                 self.end_superseded_term(ring);
             }
             (Purpose::Repair(proposal), response) => self.on_repair(from, proposal, response, ring),
+            (Purpose::Preload, PeerResponse::Preloaded(is_done)) => ring.on_preloaded(is_done),
             (_, _) => ring.totals.ignored += 1,
         }
     }
@@ -292,7 +304,7 @@ impl Storage for ReplicatedStore {
             Some(Purpose::Replicate(item_key, version)) => {
                 self.on_not_replicated(peer.id, &item_key, version);
             }
-            Some(Purpose::PreVote(_) | Purpose::Inquire) | None => (),
+            Some(Purpose::PreVote(_) | Purpose::Inquire | Purpose::Preload) | None => (),
         }
     }
 
@@ -306,6 +318,7 @@ impl Storage for ReplicatedStore {
 
     /// Renews the lease, and resends any requests that may have been lost.
     fn on_round(&mut self, ring: &mut RingHandle) {
+        self.preloading.asked = None;
         self.resend_writes(ring);
         self.repeat_stage(ring);
         self.release_intervals(ring);
@@ -314,6 +327,7 @@ impl Storage for ReplicatedStore {
 
     fn follow_neighbors(&mut self, ring: &mut RingHandle) {
         self.full.retain(|id| ring.successors().iter().any(|peer| peer.id == *id));
+        self.ask_for_keys(ring);
         self.maintain_term(ring);
     }
 

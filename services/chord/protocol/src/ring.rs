@@ -30,6 +30,7 @@ mod list_routing;
 mod lookup;
 mod member_count;
 mod merging;
+mod preloading;
 mod restart;
 mod retries;
 mod stepping_aside;
@@ -80,6 +81,7 @@ pub struct Ring {
     merging: merging::State,
     member_count: member_count::State,
     aside: stepping_aside::State,
+    preloading: preloading::State,
     detours: detours::State,
 }
 
@@ -275,6 +277,7 @@ impl Protocol for Ring {
             node: self.me().clone(),
             phase: match self.phase {
                 Phase::Joining(_) => "joining",
+                Phase::Member if self.is_preloading() => "joining",
                 Phase::Member if self.is_aside() => "aside",
                 Phase::Member => "member",
                 Phase::Leaving { .. } => "leaving",
@@ -321,6 +324,7 @@ impl Ring {
             merging: merging::State::default(),
             member_count: member_count::State::default(),
             aside: stepping_aside::State::default(),
+            preloading: preloading::State::default(),
             detours: detours::State::default(),
         }
     }
@@ -411,6 +415,8 @@ impl Ring {
             successors: self.successors.clone(),
             has_space: self.calls.has_space,
             is_aside: self.is_aside(),
+            has_many_keys: self.preloading.has_many_keys,
+            is_preloading: self.is_preloading(),
         }
     }
 }

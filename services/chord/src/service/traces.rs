@@ -43,6 +43,7 @@ fn name(request: &PeerRequest) -> Option<&'static str> {
         | PeerRequest::GetAssignments(_)
         | PeerRequest::Compare { .. }
         | PeerRequest::Reconcile(..)
+        | PeerRequest::Preload
         | PeerRequest::Leave { .. }
         | PeerRequest::PullKeys { .. }
         | PeerRequest::HandOver(_) => None,

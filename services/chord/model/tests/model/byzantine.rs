@@ -189,7 +189,7 @@ impl ByzantineNode {
 
     fn election_step(&mut self) -> VoteStep {
         let lease = Duration::from_secs(self.number());
-        let replicated = self.number();
+        let replicated = Some(self.number()).filter(|counter| *counter != 0);
         match self.random.random_range(0..4) {
             0 => VoteStep::Prepare,
             1 => VoteStep::Discard(self.random_list(3, Self::interval)),
@@ -206,6 +206,8 @@ impl ByzantineNode {
             has_space: self.random.random(),
             leaving: self.random.random(),
             is_aside: self.random.random(),
+            has_many_keys: self.random.random(),
+            is_preloading: self.random.random(),
         }
     }
 
@@ -339,6 +341,7 @@ impl ByzantineNode {
                     (byzantine.random.random(), byzantine.fingerprint())
                 }))
             }),
+            PeerRequest::Preload => PeerResponse::Preloaded(self.random.random()),
             PeerRequest::PullKeys { .. } | PeerRequest::HandOver(_) => PeerResponse::Keys(None),
             PeerRequest::Reconcile(..) => PeerResponse::Reconciled {
                 missing_keys: self.random_list(9, |byzantine| (byzantine.id(), byzantine.key())),

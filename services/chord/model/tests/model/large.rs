@@ -6,7 +6,7 @@ use std::time::Duration;
 use chord_model::{Members, key_id};
 use chord_protocol::{
     Action, Chord, Config, Id, IdSpace, Mode, Notification, OperationError, OperationResult,
-    Outcome, Request,
+    Outcome, Record, Request, Value,
 };
 use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
@@ -36,11 +36,12 @@ impl Cluster {
         let mut random = StdRng::seed_from_u64(seed);
         let id_space = IdSpace::new(BITS);
         let first = NodeId(random.random());
-        let make = move |me: NodeId, _, seed| {
+        let make = move |me: NodeId, records: Vec<Record>, seed| {
             let contacts = if me == first { Vec::new() } else { vec![peer(first.0)] };
             // The tests send their requests in large batches.
             let config = Config { replicas, max_lookups: 4_096, ..Config::new(peer(me.0), BITS) };
-            Chord::new(config, contacts, StdRng::seed_from_u64(seed))
+            let config = Config { bytes_limit: u64::MAX, ..config };
+            Chord::restore(config, contacts, records.into(), StdRng::seed_from_u64(seed))
         };
         let mut simulator = Simulator::new(seed, [first], make);
         simulator.set_fault_profile(FaultProfile {
@@ -156,6 +157,22 @@ impl Cluster {
             }
         }
         hops as f64 / (2 * keys.len()) as f64
+    }
+
+    /// Runs for a while, and returns the longest time for which some id was not served.
+    fn longest_outage(&mut self) -> Duration {
+        let mut outage = Duration::ZERO;
+        let mut longest = Duration::ZERO;
+        for _ in 0..2_000 {
+            self.run(ms(10));
+            let served: Vec<_> =
+                self.simulator.nodes().filter_map(|(_, chord)| chord.ready()).collect();
+            let is_served =
+                |node: &NodeId| served.iter().any(|it| it.contains(Id(node.0), self.id_space));
+            outage = if self.up.iter().all(is_served) { Duration::ZERO } else { outage + ms(10) };
+            longest = longest.max(outage);
+        }
+        longest
     }
 
     /// Crashes one node of every ten, so that never more than two consecutive ones die.
@@ -352,5 +369,41 @@ fn restart_of_one_ready_node_after_another_loses_no_keys() {
         }
         cluster.settle(ms(30_000));
         cluster.find(&keys, 8);
+    }
+}
+
+/// Copying an average node's keys takes about two seconds.
+#[test]
+fn many_keys_stay_available_while_a_node_joins_returns_or_leaves() {
+    for seed in seeds(10) {
+        let mut cluster = Cluster::stable(seed, 6);
+        let value = Value::from(vec![0; 400_000]);
+        let keys = keys(1_200);
+        for batch in keys.chunks(30) {
+            let save = |(key, node)| (node, key, Action::Save(value.clone()), Mode::Iterative);
+            let saves = batch.iter().map(Vec::as_slice).zip(cluster.up.iter().copied().cycle());
+            let saved = cluster.execute(saves.map(save).collect());
+            assert_eq!(saved.iter().find_map(|result| result.as_ref().err()), None);
+        }
+        let assert_available = |cluster: &mut Cluster, change| {
+            let outage = cluster.longest_outage();
+            assert!(outage < ms(700), "seed {seed}: {outage:?} after a node {change}");
+            cluster.settle(ms(30_000));
+            cluster.run(ms(20_000));
+            let check = |key: &Vec<u8>| {
+                cluster.ring().check_copies(key_id(key, cluster.id_space), &key.clone().into())
+            };
+            keys.iter().step_by(50).try_for_each(check).expect("every copy is made in the end");
+        };
+        cluster.join(1);
+        assert_available(&mut cluster, "joins");
+        let node = cluster.up[1];
+        cluster.simulator.crash(node);
+        cluster.run(ms(20_000));
+        cluster.simulator.start(node);
+        assert_available(&mut cluster, "returns");
+        cluster.simulator.request(node, Request::Leave);
+        let outage = cluster.longest_outage();
+        assert!(outage < ms(700), "seed {seed}: {outage:?} after a node leaves");
     }
 }

@@ -13,6 +13,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
+use super::election::Stage;
 use super::{Purpose, ReplicatedStore};
 use crate::ring::RingHandle;
 use crate::{Fingerprint, Id, Interval, Key, Page, Peer, PeerRequest, PeerResponse, Proposal};
@@ -34,12 +35,15 @@ pub(super) struct Repair {
     up_to: Option<(Id, Key)>,
     resend: bool,
     rounds: u32,
+    /// Whether it sends no items, in which case the fingerprints may stay different.
+    only_fetches: bool,
 }
 
 impl ReplicatedStore {
     /// Starts to compare the interval of the term with a peer, unless a comparison is in progress.
     pub(super) fn compare(&mut self, peer: &Peer, ring: &mut RingHandle) {
         let Some(term) = &self.term else { return };
+        let only_fetches = self.only_fetches(ring); // preloading.rs
         if let Entry::Vacant(vacant) = self.repairs.entry(peer.id) {
             vacant.insert(Repair {
                 proposal: term.proposal,
@@ -50,6 +54,7 @@ impl ReplicatedStore {
                 up_to: None,
                 resend: false,
                 rounds: 0,
+                only_fetches,
             });
             self.next_page(peer, ring);
         }
@@ -114,16 +119,20 @@ impl ReplicatedStore {
             | PeerResponse::Executed(_)
             | PeerResponse::Voted(_)
             | PeerResponse::Assignments(_)
+            | PeerResponse::Preloaded(_)
             | PeerResponse::Keys(_)
             | PeerResponse::HandedOver(_) => ring.totals.ignored += 1,
         }
     }
 
-    /// Both nodes have all items that one of them had when the comparison began.
+    /// Both nodes have all items that one of them had when the comparison began, unless it only
+    /// fetches.
     fn finish_comparison(&mut self, peer: &Peer, ring: &mut RingHandle) {
         if let (Some(repair), Some(term)) = (self.repairs.remove(&peer.id), &mut self.term) {
             term.replicated.insert(peer.id, repair.counter);
-            self.on_step_done(peer, ring);
+            if matches!(term.stage, Stage::Fetch | Stage::Copy) {
+                self.on_step_done(peer, ring);
+            }
         }
     }
 
@@ -143,7 +152,7 @@ impl ReplicatedStore {
         let ours = self.store.fingerprints(interval).into_iter().collect::<BTreeMap<_, _>>();
         let theirs = buckets.into_iter().filter(|(bucket, _)| self.store.has_bucket(*bucket));
         let theirs = theirs.collect::<BTreeMap<_, _>>();
-        let all = ours.keys().chain(theirs.keys()).copied();
+        let all = ours.keys().filter(|_| !repair.only_fetches).chain(theirs.keys()).copied();
         let differing = all.filter(|bucket| ours.get(bucket) != theirs.get(bucket)).collect();
         repair.ranges.extend(self.store.cover(interval, &differing));
         self.next_page(peer, ring);
@@ -158,6 +167,9 @@ impl ReplicatedStore {
             let page = self.store.page(first, last, repair.after.clone());
             repair.up_to.clone_from(&page.up_to);
             PeerRequest::Reconcile(proposal, page)
+        } else if repair.only_fetches && 0 < repair.rounds {
+            // The peer has promised, so its items can't have changed meanwhile.
+            return self.finish_comparison(peer, ring);
         } else {
             PeerRequest::Compare {
                 proposal,
@@ -177,6 +189,7 @@ impl ReplicatedStore {
         ring: &mut RingHandle,
     ) {
         let Some(repair) = self.repairs.get_mut(&peer.id) else { return };
+        let missing_keys = if repair.only_fetches { &[] } else { missing_keys };
         let (items, all) = self.store.items(missing_keys, ring.now(), self.config.tombstone_ttl);
         repair.resend = more || !all;
         if items.is_empty() {

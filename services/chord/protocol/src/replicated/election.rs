@@ -10,7 +10,8 @@
 //!    ending anyone's term.
 //! 2. **Discard.** Nodes outside the old group delete their items, which may be out of date.
 //! 3. **Fetch.** The candidate fetches these voters' items, which include every acknowledged write.
-//! 4. **Copy.** The candidate copies these items to the new group.
+//! 4. **Copy.** The candidate copies these items to the new group, or to a quorum of it if they are
+//!    many (`preloading.rs`).
 //! 5. **Accept.** The voters record both groups. Until step 6, any other candidate needs a
 //!    majority of each group.
 //! 6. **Commit.** The voters record only the new group. The elected node repeats this step in every
@@ -89,12 +90,13 @@ impl ReplicatedStore {
         // Until its successor accepts this node, both would compete for the interval.
         let may_start = ring.is_member() && ring.is_accepted() && 0 < self.elections_left;
         let Some(interval) = ring.own_interval().filter(|_| may_start) else { return };
-        let is_current =
-            |term: &Term| term.interval == interval && term.replicas == ring.successors();
+        let is_current = |term: &Term| {
+            term.interval == interval && term.replicas.iter().eq(self.wanted_replicas(ring))
+        };
         if self.term.as_ref().is_some_and(is_current) {
             return;
         }
-        let replicas = ring.successors().to_vec();
+        let replicas = self.wanted_replicas(ring).cloned().collect();
         self.end_term(ring);
         self.elections_left -= 1;
         let term = self.votes.highest_term.saturating_add(1);
@@ -209,7 +211,10 @@ impl ReplicatedStore {
         peers.remove(&self.config.me);
         term.stage = stage;
         term.waiting.clone_from(&peers);
-        if stage == Stage::Commit {
+        if stage == Stage::Copy {
+            // A source may lack what the candidate has fetched from a later one.
+            term.replicated.clear();
+        } else if stage == Stage::Commit {
             self.remember_neighbors(ring);
         }
         self.send_stage(&self.config.me.clone(), ring);
@@ -220,7 +225,8 @@ impl ReplicatedStore {
     }
 
     fn leave_stage_if_done(&mut self, ring: &mut RingHandle) {
-        let Some(term) = self.term.as_ref().filter(|term| term.waiting.is_empty()) else { return };
+        let is_done = |term: &&Term| term.waiting.is_empty() || self.has_copied_enough(ring);
+        let Some(term) = self.term.as_ref().filter(is_done) else { return };
         match term.stage {
             Stage::Discard => self.enter_stage(Stage::Fetch, ring),
             Stage::Fetch => self.enter_stage(Stage::Copy, ring),
@@ -247,9 +253,9 @@ impl ReplicatedStore {
                 Step::Accept(term.promises.joint_assignments(proposal.term, &term.group))
             }
             Stage::Commit => {
-                let counter =
-                    |peer: &Peer| term.replicated.get(&peer.id).copied().unwrap_or_default();
-                let replicated = term.replicas.iter().map(counter).min().unwrap_or(self.counter);
+                let counter = |peer: &Peer| term.replicated.get(&peer.id).copied();
+                let replicated = term.replicas.iter().map(counter).min();
+                let replicated = replicated.unwrap_or(Some(self.counter));
                 Step::Commit { group: term.group.clone(), lease: self.config.lease(), replicated }
             }
         };
@@ -346,6 +352,7 @@ impl ReplicatedStore {
         }
         let is_first_lease = term.lease_end.is_zero();
         term.lease_end = end;
+        self.preloading.lease_end = end;
         if is_first_lease {
             self.forgotten.clear();
             let group = term.group.voters.iter().map(|voter| voter.peer.clone()).collect();

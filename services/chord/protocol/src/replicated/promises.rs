@@ -105,7 +105,7 @@ impl Promises {
         now: Duration,
     ) -> Option<Group> {
         let voter = |peer: &Peer| {
-            let (identity, _) = self.promised.get(peer).filter(|(_, info)| info.member)?;
+            let (identity, _) = self.promised.get(peer).filter(|(_, info)| info.accepts_keys())?;
             Some(Voter { peer: peer.clone(), identity: *identity })
         };
         let peers = std::iter::once(&self.candidate.peer).chain(replicas);
@@ -178,7 +178,7 @@ impl Promises {
         // If an id has two addresses, the one from the old group is out of date.
         let peers: BTreeMap<_, _> = peers.into_iter().map(|peer| (peer.id, peer)).collect();
         let is_due = |peer: &&Peer| {
-            let is_done = self.promised.get(peer).is_some_and(|(_, info)| info.member);
+            let is_done = self.promised.get(peer).is_some_and(|(_, info)| info.accepts_keys());
             peer.id != self.candidate.peer.id && (!is_done || self.is_slow())
         };
         let mut requests: Vec<_> = peers.into_values().filter(is_due).cloned().collect();

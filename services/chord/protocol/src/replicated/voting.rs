@@ -70,8 +70,8 @@ pub(super) struct Votes {
     promises: RangeMap<Promise>,
     pub(super) assignments: RangeMap<Assignment>,
     lease_ends: RangeMap<Duration>,
-    /// The ids for which this node has confirmed a lease since it started.
-    pub(super) has_confirmed: RangeMap<bool>,
+    /// The ids whose owner has reported, since this node started, that its group has all items.
+    pub(super) is_complete: RangeMap<bool>,
     longest_lease: Duration,
     /// The highest term that this node has seen, for any id.
     pub(super) highest_term: u64,
@@ -87,7 +87,7 @@ impl Votes {
             promises: RangeMap::from_starts(id_space, stored.promises),
             assignments: RangeMap::from_starts(id_space, stored.assignments),
             lease_ends: RangeMap::new(id_space),
-            has_confirmed: RangeMap::new(id_space),
+            is_complete: RangeMap::new(id_space),
             longest_lease: stored.longest_lease,
         }
     }
@@ -183,9 +183,12 @@ impl ReplicatedStore {
                 );
                 if is_granted {
                     self.confirm_lease(interval, lease, ring.now());
-                    // A tombstone may go only when the whole group has it, or the replica that
-                    // missed it would bring the key back.
-                    let before = Timestamp { term: proposal.term, counter: replicated };
+                    self.votes.is_complete.update(interval, |it| *it = replicated.is_some());
+                }
+                // A tombstone may go only when the whole group has it, or the replica that missed
+                // it would bring the key back.
+                if let Some(counter) = replicated.filter(|_| is_granted) {
+                    let before = Timestamp { term: proposal.term, counter };
                     self.store.expire(ring.now(), interval, before);
                 }
             }
@@ -212,7 +215,6 @@ impl ReplicatedStore {
     fn confirm_lease(&mut self, interval: Interval, lease: Duration, now: Duration) {
         let end = now.saturating_add(lease);
         self.votes.lease_ends.update(interval, |old| *old = end.max(*old));
-        self.votes.has_confirmed.update(interval, |confirmed| *confirmed = true);
         self.journal.is_state_due |= self.votes.longest_lease < lease;
         self.votes.longest_lease = self.votes.longest_lease.max(lease);
     }

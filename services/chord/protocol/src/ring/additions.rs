@@ -56,6 +56,7 @@ impl Ring {
     pub(super) fn before_finish_stabilize(&mut self, successor: &Peer, info: &NodeInfo) {
         self.copy_successor_list(&info.successors);
         self.note_acceptance(successor, info.predecessor.as_ref());
+        self.note_successors_keys(info);
     }
 
     /// Clears `closer` if that node must not become the successor yet.

@@ -223,6 +223,7 @@ impl Ring {
             | PeerRequest::Replicate(..)
             | PeerRequest::Compare { .. }
             | PeerRequest::Reconcile(..)
+            | PeerRequest::Preload
             | PeerRequest::PullKeys { .. }
             | PeerRequest::HandOver(_) => {
                 return out.notify(Upcall::Request(from, request_id, request));

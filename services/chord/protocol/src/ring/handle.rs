@@ -181,9 +181,18 @@ impl RingHandle {
         self.ring.aside.set_links(report);
     }
 
-    /// The other nodes receive this as [`Upcall::HasSpace`].
-    pub(crate) fn set_has_space(&mut self, has_space: bool) {
-        self.ring.calls.has_space = has_space;
+    /// Sets the size of the stored items. Other nodes learn whether it is large, and receive
+    /// [`Upcall::HasSpace`].
+    pub(crate) fn set_bytes(&mut self, bytes: u64) {
+        let config = &self.ring.config;
+        self.ring.calls.has_space = bytes < config.bytes_limit;
+        self.ring.preloading.has_many_keys =
+            config.additions.replication && config.preload_bytes < bytes;
+    }
+
+    /// Passes on the successor's response to [`PeerRequest::Preload`].
+    pub(crate) fn on_preloaded(&mut self, is_done: bool) {
+        self.ring.on_preloaded(is_done, &mut self.effects);
     }
 }
 

@@ -28,7 +28,7 @@ impl Ring {
 
     /// Whether a node's `Notify` counts. The announcement of its departure may have overtaken that
     /// message, and without a failure detector, it would then stay the predecessor forever.
-    pub(super) fn may_become_predecessor(&self, id: Id) -> bool {
+    pub(crate) fn may_become_predecessor(&self, id: Id) -> bool {
         if self.config.additions.failure_detector {
             !self.detector.is_suspected(id)
         } else {

@@ -74,6 +74,7 @@ impl Ring {
         let predecessor = last.predecessor.filter(is_current);
         self.phase = Phase::Member;
         out.notify(Upcall::Event(Event::Resumed));
+        self.ask_after_restart(); // preloading.rs
         self.check_own_health(out); // stepping_aside.rs
         if let Some((successor, rest)) = last.successors.split_first() {
             self.set_successor(successor, out);

@@ -75,6 +75,10 @@ impl Ring {
     }
 
     pub(crate) fn is_aside(&self) -> bool {
+        self.has_handicap() || self.is_preloading() // preloading.rs
+    }
+
+    pub(super) fn has_handicap(&self) -> bool {
         self.aside.handicap.is_some()
     }
 
@@ -89,6 +93,7 @@ impl Ring {
         let handicap = handicap.or(has_bad_links.then_some(Handicap::BadLinks));
         if self.aside.handicap != handicap {
             self.aside.handicap = handicap;
+            self.wait_for_keys(); // preloading.rs
             out.notify(Upcall::Event(handicap.map_or(Event::Returned, Event::SteppedAside)));
         }
     }

@@ -24,7 +24,7 @@ pub(super) struct State {
 impl Ring {
     /// Makes the request for the successor's predecessor double as `notify`.
     pub(super) fn notify_early(&self, request: &mut PeerRequest) {
-        if self.config.additions.zave && self.is_member() {
+        if self.config.additions.zave && self.is_member() && !self.wants_keys() {
             *request = PeerRequest::Notify;
         }
     }
@@ -47,7 +47,7 @@ impl Ring {
             return self.try_next_contact();
         }
         let me = self.me().id;
-        let before = info.predecessor.filter(|peer| peer.id != me);
+        let before = info.predecessor.clone().filter(|peer| peer.id != me);
         if let Some(closer) = &before
             && self.id_space.is_between(closer.id, me, from.id)
         {
@@ -55,6 +55,8 @@ impl Ring {
         }
         self.finish_join(from, out);
         self.copy_successor_list(&info.successors);
+        self.note_successors_keys(&info); // preloading.rs
+        self.wait_for_keys(); // preloading.rs
         self.check_own_health(out); // stepping_aside.rs
         self.report_join(Some(before.as_ref().unwrap_or(from)), out);
         self.announce(before.as_ref(), out);

@@ -32,5 +32,7 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
         successors,
         has_space: true,
         is_aside: false,
+        has_many_keys: false,
+        is_preloading: false,
     }
 }

@@ -143,6 +143,7 @@ impl TestNode {
                 | PeerRequest::GetAssignments(_)
                 | PeerRequest::Replicate(..)
                 | PeerRequest::Reconcile(..)
+                | PeerRequest::Preload
                 | PeerRequest::PullKeys { .. }
                 | PeerRequest::HandOver(_)
                 | PeerRequest::Leave { .. } => continue,
@@ -342,7 +343,7 @@ fn joining_node_retries_a_contact_whose_address_led_to_another_node() {
 fn joining_node_does_not_bring_the_groups_of_one_ring_into_another() {
     let mut test = TestNode::start(Config::new(peer(16), BITS), &[8]);
     test.ring = Some(1);
-    test.vote(50, Step::Commit { group: Group::default(), lease: ms(0), replicated: 0 });
+    test.vote(50, Step::Commit { group: Group::default(), lease: ms(0), replicated: None });
     for (ring, assignments) in [(1, 1), (2, 0)] {
         test.ring = Some(ring);
         let interval = Interval::new(Id(1), Id(8));
