@@ -23,10 +23,12 @@ use testing::process::Process;
 /// `page SYSTEM WORD…` runs a command as the console's page does.
 const FUNCTIONS: &str = r#"set -eo pipefail
 each() { seq "$1" | sed "s|.*|$2|"; }
-post() { curl -fsS -H "Authorization: Bearer $TASKS_TOKEN" --json "$2" "$1"; }
+post() { curl -fsS -H "${3:-Authorization: Bearer $TASKS_TOKEN}" --json "$2" "$1"; }
 page() {
   words=$(printf ',"%s"' "${@:2}")
-  post "$ENSEMBLE_CONSOLE_ADDRESS/run" "{\"system\":\"$1\",\"words\":[${words:1}]}" >page.json
+  session=$(post "$ENSEMBLE_CONSOLE_ADDRESS/login" "{\"token\":\"$CONSOLE_TOKEN\"}" | cut -d'"' -f4)
+  post "$ENSEMBLE_CONSOLE_ADDRESS/run" "{\"system\":\"$1\",\"words\":[${words:1}]}" \
+    "Ensemble-Session: $session" >page.json
   if grep '"problem":"' page.json >&2; then return 1; fi
 }"#;
 
@@ -137,7 +139,8 @@ async fn run_round(
     times: &mut [Times],
     section: &mut Section,
 ) -> Result<()> {
-    let up = Up::start(&Vec::from_iter(table.up.split(' ')), &[]).await?;
+    let token = [("CONSOLE_TOKEN", &*chassis::secret())];
+    let up = Up::start(&Vec::from_iter(table.up.split(' ')), &token).await?;
     let [baseline, spare] = free_addresses().map(|address| address.to_string());
     let directory = up::program()?.parent().map(Path::to_owned).unwrap_or_default();
     #[expect(clippy::disallowed_methods, reason = "the jobs need the baselines' programs")]
@@ -146,7 +149,7 @@ async fn run_round(
         let mut command = up.beside("bash");
         command.args(["-c", &[FUNCTIONS, &table.functions, script].join("\n")]);
         command.envs([("PATH", &path), ("BASELINE", &baseline), ("SPARE", &spare)]);
-        command.env("N", size.to_string()).stdout(Stdio::null());
+        command.envs(token).env("N", size.to_string()).stdout(Stdio::null());
         command
     };
     let server = table.server.as_ref().map(|script| Process::run(&mut bash(script)));
