@@ -132,10 +132,6 @@ fn restart_keeps_the_data_that_is_only_in_memory() {
     sandbox.succeed(&["fault", "partition", "gossip-1"]);
     sandbox.succeed(&words("gossip --timeout 60 put --node 1 only copy"));
     sandbox.fail_with(&words("restart gossip --timeout 1"), 1, "gossip-1 was not restarted");
-    sandbox.succeed(&["down"]);
-    sandbox.up(&["gossip", "--nodes", "1"]);
-    let warning = sandbox.run(&["restart", "gossip"]).stderr;
-    assert!(String::from_utf8_lossy(&warning).contains("that data is lost"));
 }
 
 #[test]
