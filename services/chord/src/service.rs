@@ -172,6 +172,7 @@ impl Service {
         let start = advice::start("chord", "chord-node");
         let client = |command: &str| advice::client(command, &view.node.address);
         Some(match &*view.phase {
+            "joining" if !view.successors.is_empty() => "is copying its keys".to_owned(),
             "joining" => match self.0.peers.rejection() {
                 Some(rejection) => format!("waits to join, because {rejection}"),
                 None if self.belongs_to_a_ring() => format!(

@@ -114,7 +114,7 @@ fn taking_down_the_last_node_with_data_in_memory_prints_a_warning() {
 
 #[test]
 fn restart_keeps_the_data_that_is_only_in_memory() {
-    let mut sandbox = Sandbox::new();
+    let sandbox = Sandbox::new();
     for (system, write, read) in
         [("gossip", "put key", "get key"), ("multicast", "send", "watch --count 1")]
     {
