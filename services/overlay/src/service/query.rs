@@ -22,7 +22,7 @@ use proto::ensemble::overlay::v1::overlay_service_client::OverlayServiceClient;
 use proto::ensemble::overlay::v1::query_response::Content;
 use proto::ensemble::overlay::v1::worker_report::Outcome;
 use protocol::{Input, NodeId, RequestId};
-use tokio::time::{Instant, Interval, interval, sleep_until, timeout_at};
+use tokio::time::{Instant, Interval, interval, sleep_until, timeout, timeout_at};
 use tokio_stream::StreamMap;
 use tonic::{Code, Status};
 
@@ -33,6 +33,9 @@ const REQUEST_LIMIT: usize = 64 << 10;
 /// The longest name of a file, in bytes.
 const NAME_LIMIT: usize = 255;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a child may be down before its part of a query is given up. A query can't be routed
+/// again, and its own load may delay the heartbeats.
+const DOWN_LIMIT: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -167,7 +170,7 @@ impl Service {
         Box::pin(once(Span::current().scope(calling)).try_flatten())
     }
 
-    /// Ends the responses early at the deadline, or when the heartbeats show that their sender is
+    /// Ends the responses early at the deadline, or when the heartbeats show that their sender stays
     /// down. A frozen process would otherwise keep the query waiting.
     fn branch(&self, from: NodeId, responses: Responses, deadline: Option<Instant>) -> Branch {
         let mut down = self.down.subscribe();
@@ -178,9 +181,17 @@ impl Service {
                     None => pending().await,
                 }
             };
+            let lost = async {
+                while down.wait_for(|down| down.contains(&from)).await.is_ok() {
+                    let returns = down.wait_for(|down| !down.contains(&from));
+                    if !timeout(DOWN_LIMIT, returns).await.is_ok_and(|it| it.is_ok()) {
+                        break;
+                    }
+                }
+            };
             tokio::select! {
                 () = late => "ran out of time",
-                _ = down.wait_for(|down| down.contains(&from)) => "is unreachable",
+                () = lost => "is unreachable",
             }
         });
         let name = self.name(from).to_owned();

@@ -168,8 +168,24 @@ async fn workers_that_are_late_are_named_and_their_programs_end() {
 }
 
 #[tokio::test]
+async fn worker_that_is_down_briefly_finishes_its_part() {
+    let (mut cluster, root) = set_up(&[("OVERLAY_FAILURE_TIMEOUT_MS", "5000")]).await;
+    write(&root, "operations/later", "#!/bin/sh\necho 1; until [ -e ../go ]; do sleep 0.1; done");
+    let mut responses = cluster.start_query(&["later"]).await;
+    for _ in 0..3 {
+        responses.message().await.unwrap();
+    }
+    let paused = cluster.nodes.take('C');
+    paused.signal(Signal::STOP);
+    cluster.until(|response| response.missing.iter().any(|it| it.reason == "unreachable")).await;
+    paused.signal(Signal::CONT);
+    write(&root, "data/go", "");
+    assert_eq!(Found::read(responses).await.problems(), [""; 0]);
+}
+
+#[tokio::test]
 async fn workers_that_are_lost_are_named_and_a_detour_repeats_nothing() {
-    let (mut cluster, root) = set_up(&[("OVERLAY_FAILURE_TIMEOUT_MS", "10000")]).await;
+    let (mut cluster, root) = set_up(&[("OVERLAY_FAILURE_TIMEOUT_MS", "5000")]).await;
     let mut responses = cluster.start_query(&["wait"]).await;
     for _ in 0..3 {
         let early = responses.message().await.unwrap().unwrap();
