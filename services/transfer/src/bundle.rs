@@ -98,6 +98,8 @@ struct Unpacking<'a, R> {
     bundle: R,
     top: &'a Target,
     directories: Vec<Target>,
+    /// The directory of the last file. Checking it again would cost as much as writing a file.
+    parent: Option<String>,
     has_failed: bool,
 }
 
@@ -124,6 +126,10 @@ impl<R: BufRead> Unpacking<'_, R> {
 
     fn write(&mut self, item: &Item) -> io::Result<Partial> {
         let mut partial = Partial::new(self.target(item, false))?;
+        if self.parent.as_deref() != Some(item.parent()) {
+            partial.target.create_parent()?;
+            self.parent = Some(item.parent().to_owned());
+        }
         if io::copy(&mut (&mut self.bundle).take(item.size), &mut partial.file()?)? < item.size {
             return Err(io::Error::other("the bundle ends inside this file"));
         }
@@ -140,7 +146,13 @@ impl<R: BufRead> Unpacking<'_, R> {
 /// Stores the directories and enclosed files of a bundle below `top`, and makes them durable. After
 /// an error, some of the files are stored.
 pub(crate) fn unpack(bundle: impl BufRead + Send, top: &Target) -> io::Result<()> {
-    let shared = Mutex::new(Unpacking { bundle, top, directories: Vec::new(), has_failed: false });
+    let shared = Mutex::new(Unpacking {
+        bundle,
+        top,
+        directories: Vec::new(),
+        parent: None,
+        has_failed: false,
+    });
     let lock = || shared.lock().expect("not poisoned");
     let next_file = || lock().next_file();
     let store_files = || -> io::Result<BTreeSet<PathBuf>> {

@@ -130,6 +130,11 @@ impl Target {
         make_directory(&path, self.attributes.unwrap_or_default()).map(|()| parent)
     }
 
+    /// Creates the directory that contains it, and checks that no other user controls that.
+    pub(crate) fn create_parent(&self) -> io::Result<()> {
+        create_parent(&self.check()?.0).map(drop)
+    }
+
     /// The mode of the new file, which replaces `old`. `None` leaves it to the umask.
     fn mode(&self, old: Option<&Metadata>) -> Option<u32> {
         let old = old.map(file_mode);
@@ -152,9 +157,12 @@ impl Target {
         if self.attributes.is_some() {
             let path = self.resumable_path();
             let created = options().create_new(true).mode(0o600).open(&path);
+            let is_reused = created.is_err();
             if let Some(file) = created.map_or_else(|_| claim(&path), |file| lock(file, &path)) {
-                set_attributes(&file, 0o600, None)?;
-                file.set_len(0)?;
+                if is_reused {
+                    set_attributes(&file, 0o600, None)?;
+                    file.set_len(0)?;
+                }
                 return Ok(HiddenFile { file, path, is_resumable: true, is_kept: false });
             }
         }
@@ -225,6 +233,7 @@ impl Partial {
     /// Makes the file durable, and gives it its attributes and its name. A bundle is unpacked.
     pub(crate) fn store(mut self) -> io::Result<()> {
         if !self.target.is_directory() {
+            self.target.create_parent()?;
             return self.rename()?.map_or(Ok(()), |parent| sync_directory(&parent));
         }
         self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
@@ -235,13 +244,12 @@ impl Partial {
         unpack(BufReader::new(bundle.take(top.size)), &top)
     }
 
-    /// Syncs a file, and gives it its attributes and its name. Returns the directory that the
-    /// caller must sync, unless the file was there already.
+    /// Syncs a file, and gives it its attributes and its name. The caller must first call
+    /// [`Target::create_parent`], and afterward sync the returned directory, if there is one.
     pub(crate) fn rename(mut self) -> io::Result<Option<PathBuf>> {
         self.hidden.iter_mut().for_each(|hidden| hidden.is_kept = false);
         let Self { target, hidden, existing: None } = self else { return Ok(None) };
         let (path, old) = target.check()?;
-        let parent = create_parent(&path)?;
         let mut hidden = hidden.map_or_else(|| target.create(), Ok)?;
         hidden.file.set_len(target.size)?;
         if target.overwrite == Overwrite::Never && old.is_some() {
@@ -260,7 +268,7 @@ impl Partial {
         replace_file(&hidden.path, &path)?;
         // The hidden name may already belong to the next transfer.
         hidden.is_kept = true;
-        Ok(Some(parent))
+        Ok(path.parent().map(Path::to_owned))
     }
 
     pub(crate) fn delete(mut self) {
