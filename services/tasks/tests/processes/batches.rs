@@ -21,6 +21,7 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
         (&[r#"echo "`echo '<{}>'`""#], "<", ">"),
         (&[r#"echo "<$1>" | cat"#], "<", ">"),
         (&["echo '$1' # it's {}"], "$1 ", ""),
+        (&["sh", "-c", r#"echo "$1""#, "sh", "{}"], "", ""),
         (&["echo a#b {}"], "a#b ", ""),
         (&["f() { echo {}; }; shift; f other"], "", ""),
         (&["cat <<END\nit's {} $1\nEND"], "it's {} ", ""),
@@ -33,6 +34,7 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
 
     let output = shell.run_words(&["map", "--", "cat <<END\n{}\nEND"], usize::MAX).await;
     assert!(output.failure.unwrap().reason.contains("here-document"));
+    assert!(shell.fail("map -- env /bin/bash -ec 'echo {}'", 2).await.contains("as code"));
 
     // The first item finishes last, and the second one's first attempt doesn't count.
     shell.set_input(b"0.5\n0\nx\n\xff\n".to_vec());

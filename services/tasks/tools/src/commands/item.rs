@@ -1,11 +1,13 @@
 //! Puts an item of `map` into its command. A shell gets the item as an argument, so it never
 //! parses it.
 
+use command::Failure;
 use tasks::task::Spec;
 
 /// The item as one word, both inside and outside double quotes. Unlike `$1`, a variable keeps its
 /// value in a function and after `shift`.
 const WORD: &str = r#"${_item+"$_item"}"#;
+const SHELLS: [&str; 7] = ["ash", "bash", "dash", "fish", "ksh", "sh", "zsh"];
 
 /// The command for an item.
 pub(super) fn arguments(template: &Spec, item: &str) -> Vec<String> {
@@ -19,8 +21,25 @@ pub(super) fn arguments(template: &Spec, item: &str) -> Vec<String> {
     words
 }
 
+/// Rejects a command in which the item could not stay text.
+pub(super) fn check(Spec { cmd, argv, .. }: &Spec) -> Result<(), Failure> {
+    let is_shell = |word: &&String| SHELLS.contains(&word.rsplit('/').next().unwrap_or(word));
+    let is_script_flag = |word: &&String| word.starts_with('-') && word.ends_with('c');
+    let shell = argv.iter().skip_while(|word| !is_shell(word));
+    let inner_script = shell.skip_while(|word| !is_script_flag(word)).nth(1);
+    if inner_script.is_some_and(|script| script.contains("{}")) {
+        let remedy = "pass the line as the only argument, or use `sh -c 'echo \"$1\"' sh {}`";
+        return Err(Failure::new("that shell would run the item as code").remedy(remedy).code(2));
+    }
+    if has_here_document(cmd) && !cmd.contains("$1") {
+        let reason = "`map` doesn't replace {} in a command with a here-document";
+        return Err(Failure::new(reason).remedy("use \"$1\" for the item").code(2));
+    }
+    Ok(())
+}
+
 /// Whether a shell line may contain a here-document, in which quotes follow other rules.
-pub(super) fn has_here_document(line: &str) -> bool {
+fn has_here_document(line: &str) -> bool {
     line.split_once("<<").is_some_and(|(_, rest)| rest.trim_end().contains('\n'))
 }
 

@@ -4,7 +4,7 @@
 //! continues without this command, which keeps nothing but the ranges of the tasks' ids.
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -15,7 +15,7 @@ use tasks::task::{BATCH_TASKS_LIMIT, Chunk, Event, Filter, SPEC_LIMIT, Spec, Tar
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout};
 
-use super::item::{arguments, has_here_document};
+use super::item::{self, arguments};
 use super::options::SpecOptions;
 use super::run::{self, QUEUED_REPORT_DELAY, RECONNECT_DEADLINE, problem};
 
@@ -40,6 +40,8 @@ struct Batch<'a> {
     failures: AtomicUsize,
     /// The failures that are lines without a task.
     refused: AtomicUsize,
+    /// Whether a task has failed, rather than only lost some of its output.
+    can_retry: AtomicBool,
     /// Locked during a submission, so that a cancellation can't miss one.
     has_begun: Mutex<bool>,
 }
@@ -60,10 +62,7 @@ pub(super) async fn run(
         return Err(Failure::new("`map` sets the label map").remedy("name it with --key").code(2));
     }
     template.check().map_err(|error| Failure::new(error.to_string()).code(2))?;
-    if has_here_document(&template.cmd) && !template.cmd.contains("$1") {
-        let reason = "`map` doesn't replace {} in a command with a here-document";
-        return Err(Failure::new(reason).remedy("use \"$1\" for the item").code(2));
-    }
+    item::check(&template)?;
     let filter = Filter { labels: [(LABEL.into(), template.key.clone())].into(), ..<_>::default() };
     let batch = Batch {
         client,
@@ -74,6 +73,7 @@ pub(super) async fn run(
         items: AtomicUsize::new(0),
         failures: AtomicUsize::new(0),
         refused: AtomicUsize::new(0),
+        can_retry: AtomicBool::new(false),
         has_begun: Mutex::new(false),
     };
     let (submitted, ranges) = mpsc::channel(RANGES_LIMIT);
@@ -99,7 +99,7 @@ pub(super) async fn run(
     if 0 < refused {
         reason += &format!(", of which {refused} got no task");
     }
-    if failures == refused {
+    if !batch.can_retry.into_inner() {
         return Err(Failure::new(reason));
     }
     let remedy =
@@ -206,7 +206,8 @@ impl Batch<'_> {
                 }
             }
             let cut = || format!("task {} succeeded, but its output is incomplete", task.id);
-            if let Some(problem) = problem(&task).or_else(|| is_incomplete.then(cut)) {
+            let problem = problem(&task).inspect(|_| self.can_retry.store(true, Relaxed));
+            if let Some(problem) = problem.or_else(|| is_incomplete.then(cut)) {
                 self.fail(problem).await;
             }
         }
