@@ -36,9 +36,9 @@ const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 pub(super) enum Backups {
     /// Write the keys and leases at one revision to a file, while the store keeps serving
     ///
-    /// An existing file is replaced only once the backup is complete, and never if it has a later
-    /// revision. Only its owner can read the new one. A backup contains neither the history nor the
-    /// members. It has the same format as `etcdctl snapshot save`.
+    /// An existing file is replaced only once the backup is complete, and never if the store has
+    /// visibly started over since. Only its owner can read the new one. A backup contains neither
+    /// the history nor the members. It has the same format as `etcdctl snapshot save`.
     Backup {
         /// The file to write
         file: PathBuf,

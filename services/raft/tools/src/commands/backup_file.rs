@@ -2,7 +2,9 @@
 
 mod migration;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::Write as _;
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -51,17 +53,13 @@ impl Writer {
 
     /// Verifies the file and makes it durable, and only then gives it its name.
     pub(super) fn finish(self) -> Result<Summary> {
-        let summary = Reader::verify(self.file.reopen()?)?.summary;
-        // A store that has lost all its disks starts over, and a nightly job would then replace the
-        // only copy of its data.
+        let Reader { summary, mut backup } = Reader::verify(self.file.reopen()?)?;
         let earlier = File::open(&self.path).ok().and_then(|file| migration::convert(file).ok());
         if let Some(earlier) = earlier.and_then(|file| BackupReader::open(file).ok()) {
             ensure!(
-                earlier.revision <= summary.revision,
-                "it has revision {}, but the store only has {}, so the store may have lost data; \
-                 restore this file, or choose another name",
-                earlier.revision,
-                summary.revision
+                continues(&mut backup, earlier)?,
+                "the store does not continue the backup in this file, so it may have lost data; \
+                 restore this file, or choose another name"
             );
         }
         self.file.as_file().sync_all().context("syncing the file")?;
@@ -72,6 +70,23 @@ impl Writer {
         sync_directory(self.path.parent().expect("it was checked"))?;
         Ok(summary)
     }
+}
+
+/// Whether a backup can come from the same store as an earlier one. A store that has lost all its
+/// disks starts over, and a nightly job must not then replace the only copy of its data.
+fn continues(later: &mut BackupReader<File>, mut earlier: BackupReader<File>) -> Result<bool> {
+    let hash = |key: &[u8]| BuildHasherDefault::<DefaultHasher>::new().hash_one(key);
+    let mut known = BTreeSet::new();
+    earlier.for_each_key(|pair| {
+        known.insert(hash(&pair.key));
+        Ok(())
+    })?;
+    let mut fits = earlier.revision <= later.revision;
+    later.for_each_key(|pair| {
+        fits &= earlier.revision < pair.create_revision || known.contains(&hash(&pair.key));
+        Ok(())
+    })?;
+    Ok(fits)
 }
 
 /// A backup file that has been verified.
@@ -200,19 +215,29 @@ mod tests {
     }
 
     #[test]
-    fn backup_replaces_no_backup_of_a_later_revision() {
+    fn backup_replaces_only_one_that_it_continues() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("backup");
-        let back_up = |revision| {
+        let back_up = |revision, key: &'static str, create_revision| {
+            let keys = vec![proto::mvccpb::KeyValue {
+                key: key.into(),
+                create_revision,
+                mod_revision: revision,
+                version: 1,
+                ..<_>::default()
+            }];
             let mut writer = Writer::create(&path).unwrap();
-            Backup { revision, ..Backup::default() }.write(|part, _| writer.append(&part).ok());
+            Backup { revision, keys, leases: Vec::new() }
+                .write(|part, _| writer.append(&part).ok());
             writer.finish()
         };
-        for revision in [5, 5, 6] {
-            assert_eq!(back_up(revision).unwrap().revision, revision);
+        for (revision, key, created) in [(5, "a", 2), (5, "a", 2), (6, "a", 2), (8, "b", 7)] {
+            assert_eq!(back_up(revision, key, created).unwrap().revision, revision);
         }
-        assert!(back_up(1).unwrap_err().to_string().starts_with("it has revision 6"));
-        assert_eq!(Reader::open(&path).unwrap().summary.revision, 6);
+        for (revision, key) in [(7, "b"), (9, "c")] {
+            assert!(back_up(revision, key, 7).unwrap_err().to_string().contains("not continue"));
+        }
+        assert_eq!(Reader::open(&path).unwrap().summary.revision, 8);
     }
 
     #[test]
