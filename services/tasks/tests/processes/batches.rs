@@ -34,7 +34,8 @@ async fn map_keeps_the_order_and_the_text_and_names_what_failed() {
 
     let output = shell.run_words(&["map", "--", "cat <<END\n{}\nEND"], usize::MAX).await;
     assert!(output.failure.unwrap().reason.contains("here-document"));
-    assert!(shell.fail("map -- env /bin/bash -ec 'echo {}'", 2).await.contains("as code"));
+    let nested = ["map", "--", "env", "/bin/bash", "-ec", "echo {}"];
+    assert!(shell.run_words(&nested, usize::MAX).await.failure.unwrap().reason.contains("as code"));
 
     // The first item finishes last, and the second one's first attempt doesn't count.
     shell.set_input(b"0.5\n0\nx\n\xff\n".to_vec());
