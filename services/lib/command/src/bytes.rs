@@ -2,6 +2,7 @@
 
 use anyhow::{Result, anyhow};
 pub use chassis::escape;
+use serde::ser::SerializeMap;
 use serde_json::{Map, Value};
 
 /// The maximum number of characters of a shortened value.
@@ -9,6 +10,10 @@ const WIDTH: usize = 80;
 
 /// The beginning of a long value, for a table.
 pub fn shortened(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && *byte != b'\\';
+    if bytes.len() <= WIDTH && bytes.iter().all(is_plain) {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
     let text = escape(&bytes[..bytes.len().min(4 * WIDTH)]);
     if text.chars().count() <= WIDTH && bytes.len() <= 4 * WIDTH {
         return text;
@@ -55,11 +60,28 @@ fn invalid_escape(after: &str) -> anyhow::Error {
 pub fn put(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.into(), text.into()),
-        Err(_) => {
-            let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            object.insert(format!("{name}_hex"), digits.into())
-        }
+        Err(_) => object.insert(format!("{name}_hex"), hex(bytes).into()),
     };
+}
+
+/// Like [`put`], for an object that is being serialized, which is much faster for a long list.
+///
+/// # Errors
+///
+/// The serializer has failed.
+pub fn serialize<M: SerializeMap>(
+    object: &mut M,
+    name: &str,
+    bytes: &[u8],
+) -> Result<(), M::Error> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => object.serialize_entry(name, text),
+        Err(_) => object.serialize_entry(&format!("{name}_hex"), &hex(bytes)),
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

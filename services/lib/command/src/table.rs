@@ -92,7 +92,7 @@ impl Table {
         let rows: Vec<Vec<&Cell>> = rows.collect();
         let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or_default()];
         for (column, cell) in rows.iter().flat_map(|row| row.iter().enumerate()) {
-            widths[column] = widths[column].max(cell.text.width());
+            widths[column] = widths[column].max(cell.width());
         }
         let mut text = String::new();
         for row in rows {
@@ -101,13 +101,19 @@ impl Table {
                     Some(color) => text += &paint(color, &cell.text),
                     None => text += &cell.text,
                 }
-                text.extend(std::iter::repeat_n(' ', width + 2 - cell.text.width()));
+                text.extend(std::iter::repeat_n(' ', width + 2 - cell.width()));
             }
             text.truncate(text.trim_end_matches(' ').len());
             text.push('\n');
         }
         text.pop();
         text
+    }
+}
+
+impl Cell {
+    fn width(&self) -> usize {
+        if self.text.is_ascii() { self.text.len() } else { self.text.width() }
     }
 }
 

@@ -18,6 +18,7 @@ use command::{
     Cache, Certs, Commands, FILE_LIMIT, Form, Frontend, INTERRUPTED, Node, Output, OutputStream,
     Program, Response, Usage, has_role,
 };
+use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
 use tokio_stream::StreamExt as _;
 
@@ -29,6 +30,8 @@ use crate::supervisor::stop_signals;
 use crate::terminal::notify;
 use crate::terminal::palette::Palette;
 
+/// How many responses are printed together, because waking a thread costs more than printing one.
+const BATCH_LIMIT: usize = 32;
 /// The deadline of a request, unless the user sets another.
 const DEADLINE: Duration = Duration::from_secs(5);
 const COMMON_OPTIONS: &str = "Shared options (a command rejects those that it does not use)";
@@ -356,6 +359,8 @@ impl Printer {
         let mut clear = "";
         // It outlives each turn of the loop, or a Ctrl-C during a write would be lost.
         let mut interrupted = Box::pin(ctrl_c());
+        // What has arrived behind the last batch of responses.
+        let mut pending = None;
         loop {
             let output = tokio::select! {
                 biased;
@@ -366,7 +371,12 @@ impl Printer {
                     }
                     return Ok(if usage.until_ctrl_c { 0 } else { INTERRUPTED });
                 }
-                output = running.next() => output,
+                output = async {
+                    match pending.take() {
+                        Some(output) => output,
+                        None => running.next().await,
+                    }
+                } => output,
             };
             if !matches!(output, Some(Output::Status(_))) {
                 eprint!("{}", std::mem::take(&mut clear));
@@ -374,9 +384,18 @@ impl Printer {
             match output {
                 None => return Ok(0),
                 Some(Output::Response(response)) => {
+                    let mut batch = vec![response];
+                    while batch.len() < BATCH_LIMIT && pending.is_none() {
+                        match running.next().now_or_never() {
+                            Some(Some(Output::Response(response))) => batch.push(response),
+                            Some(other) => pending = Some(other),
+                            None => break,
+                        }
+                    }
                     // A slow reader blocks this, and the connections must go on answering pings.
                     let is_shell = terminal.is_shell;
-                    let printed = spawn_blocking(move || self.print(&response, is_shell)).await?;
+                    let print = move || batch.iter().try_for_each(|it| self.print(it, is_shell));
+                    let printed = spawn_blocking(print).await?;
                     // After `| head`, the command cleans up as it does after Ctrl-C.
                     if printed.is_err() && running.interrupt() {
                         let _ =

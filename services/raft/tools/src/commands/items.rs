@@ -1,10 +1,11 @@
 //! Formats keys and their changes as text and as JSON.
 
-use command::bytes::{escape, put, shortened};
+use command::bytes::{self, escape, put, shortened};
 use command::{Color, Session, Table, paint};
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
-use serde_json::{Map, Value};
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
+use serde_json::{Map, Value, json};
 
 pub(super) fn table(items: &[KeyValue]) -> Table {
     let mut table = Table::new(["KEY", "MODIFIED", "CREATED", "VERSION", "LEASE", "VALUE"]);
@@ -22,15 +23,25 @@ pub(super) fn table(items: &[KeyValue]) -> Table {
     table
 }
 
+/// A key as JSON.
+pub(super) struct Json(pub(super) KeyValue);
+
+impl Serialize for Json {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(item) = self;
+        let mut object = serializer.serialize_map(None)?;
+        bytes::serialize(&mut object, "key", &item.key)?;
+        bytes::serialize(&mut object, "value", &item.value)?;
+        object.serialize_entry("create_revision", &item.create_revision)?;
+        object.serialize_entry("mod_revision", &item.mod_revision)?;
+        object.serialize_entry("version", &item.version)?;
+        object.serialize_entry("lease", &Some(item.lease).filter(|lease| *lease != 0))?;
+        object.end()
+    }
+}
+
 pub(super) fn to_json(item: &KeyValue) -> Value {
-    let mut object = Map::new();
-    put(&mut object, "key", &item.key);
-    put(&mut object, "value", &item.value);
-    object.insert("create_revision".into(), item.create_revision.into());
-    object.insert("mod_revision".into(), item.mod_revision.into());
-    object.insert("version".into(), item.version.into());
-    object.insert("lease".into(), Some(item.lease).filter(|lease| *lease != 0).into());
-    object.into()
+    json!(Json(item.clone()))
 }
 
 pub(super) async fn print_event(session: &Session, event: Event) {

@@ -16,7 +16,7 @@ use raft::client::{Client, Error, prefix_end};
 use raft_store::REQUEST_LIMIT;
 use serde_json::{Value, json};
 
-use super::items::{print_event, table, to_json};
+use super::items::{Json, print_event, table, to_json};
 use super::leases::lease_id;
 use super::txn::first_item;
 use super::{CONDITION_FAILED, failure, revision, revision_of, send_in_session};
@@ -364,7 +364,7 @@ async fn list(
         bytes += page_bytes;
         items.append(&mut page.kvs);
         if next.is_none() || bytes >= PAGE_BYTES {
-            session.list(&items, table, to_json).await;
+            session.list(&items, table, |item| Json(item.clone())).await;
             items = Vec::new();
             bytes = 0;
         }
