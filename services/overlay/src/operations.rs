@@ -167,18 +167,15 @@ impl Lines {
     const READER_LEFT: &str = "the query was canceled";
 
     async fn send(&self, lines: Vec<u8>) -> anyhow::Result<()> {
-        self.0.send(response(content(lines))).await.ok().context(Self::READER_LEFT)
+        self.0.send(response(Content::Binary(lines.into()))).await.ok().context(Self::READER_LEFT)
     }
 
     fn send_blocking(&self, lines: Vec<u8>) -> anyhow::Result<()> {
-        self.0.blocking_send(response(content(lines))).ok().context(Self::READER_LEFT)
+        self.0
+            .blocking_send(response(Content::Binary(lines.into())))
+            .ok()
+            .context(Self::READER_LEFT)
     }
-}
-
-/// Lines travel as text if they can, because tools such as grpcurl show bytes in Base64.
-fn content(lines: Vec<u8>) -> Content {
-    String::from_utf8(lines)
-        .map_or_else(|it| Content::Binary(it.into_bytes().into()), Content::Text)
 }
 
 fn response(content: Content) -> pb::QueryResponse {

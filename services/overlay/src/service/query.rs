@@ -86,6 +86,7 @@ impl Service {
             progress: interval(PROGRESS_INTERVAL),
             span: Span::current(),
         };
+        let is_for_client = request.hops.is_empty();
         request.hops.push(self.name(self.me).to_owned());
         for (child, teams) in children {
             let teams = teams.iter().map(|team| wire::team_number(team).into()).collect();
@@ -98,9 +99,10 @@ impl Service {
             let responses = operations.start(request.operation, request.arguments, end);
             gather.branches.insert(self.me, self.branch(self.me, responses, deadline));
         }
-        Ok(Box::pin(unfold(Some(gather), async |gather| {
+        Ok(Box::pin(unfold(Some(gather), move |gather| async move {
             let mut gather = gather?;
             Some(match gather.next_lines().await {
+                Some(lines) if is_for_client => (Ok(prefer_text(lines)), Some(gather)),
                 Some(lines) => (Ok(lines), Some(gather)),
                 None => (Ok(gather.into_summary()), None),
             })
@@ -331,6 +333,15 @@ impl Gather {
             pb::QuerySummary { complete: lacking.is_empty(), workers, detours: self.detours };
         pb::QueryResponse { content: Some(Content::Summary(summary)), ..<_>::default() }
     }
+}
+
+/// Lines reach the client as text if they can, because tools such as grpcurl show bytes in Base64.
+/// Until then they travel as bytes, which a process passes on without copying them.
+fn prefer_text(message: pb::QueryResponse) -> pb::QueryResponse {
+    let Some(Content::Binary(lines)) = message.content else { return message };
+    let content = String::from_utf8(lines.into())
+        .map_or_else(|it| Content::Binary(it.into_bytes().into()), Content::Text);
+    pb::QueryResponse { content: Some(content), ..message }
 }
 
 fn bytes(content: &Content) -> &[u8] {
