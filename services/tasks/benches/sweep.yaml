@@ -25,6 +25,7 @@ jobs:
   - submit over REST: for _ in $(seq $((N / 100))); do submit; done
   - cancel by label: ensemble tasks cancel -l a=b
   - retry by label: ensemble tasks retry -l a=b
+  - cancel running tasks: ensemble tasks cancel -l a=b
   - import schedules: crontab | ensemble tasks schedule import -
   - list schedules: ensemble tasks schedule list
   - export schedules: ensemble tasks schedule export >schedules.yaml

@@ -6,5 +6,5 @@ jobs:
   - split: ensemble text split $(seq $N)
   - reverse: ensemble text reverse $(seq $N)
   - isprime: ensemble text isprime $(seq $N)
-  - isprime in the page: page text isprime $(seq $N)
   - reverse in the shell: each $N 'reverse &' | ensemble text shell
+  - isprime in the page: page text isprime $(seq $N)

@@ -245,7 +245,7 @@ fn setup(random: &mut StdRng, changes: &str) -> String {
     let nodes = random.random_range(1..=7);
     let replicas = one_of(random, &[2, 2, 2, 3, 3, 4]);
     let fast_start = if nodes % 2 == 0 { 400 } else { 0 };
-    let preload = if bits % 16 == 0 { "preload=0" } else { "" };
+    let preload = if bits.is_multiple_of(16) { "preload=0" } else { "" };
     format!(
         "nodes={nodes} pool=9 random_bits={bits} replicas={replicas} stabilize=100 deadline=6 \
          timeouts=2 create_after=1000 tombstone=840 latency=1 jitter=0 warm_up=0 \
