@@ -3,6 +3,7 @@ up: text
 size: 100
 unit: words
 jobs:
+  - appear in the page: for _ in $(seq 100); do page text isprime 2 && break; sleep 0.01; done
   - split: ensemble text split $(seq $N)
   - reverse: ensemble text reverse $(seq $N)
   - isprime: ensemble text isprime $(seq $N)
