@@ -172,8 +172,8 @@ impl Service {
         Box::pin(once(Span::current().scope(calling)).try_flatten())
     }
 
-    /// Ends the responses early at the deadline, or when the heartbeats show that their sender stays
-    /// down. A frozen process would otherwise keep the query waiting.
+    /// Ends the responses early at the deadline, or when the heartbeats show that their sender
+    /// stays down. A frozen process would otherwise keep the query waiting.
     fn branch(&self, from: NodeId, responses: Responses, deadline: Option<Instant>) -> Branch {
         let mut down = self.down.subscribe();
         let cut = Box::pin(async move {

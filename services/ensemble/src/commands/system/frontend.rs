@@ -20,7 +20,7 @@ use command::{
 };
 use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
-use tokio_stream::StreamExt as _;
+use tokio_stream::{Stream, StreamExt as _};
 
 use crate::cluster::{by_hand, containers};
 use crate::context::Context;
@@ -334,6 +334,20 @@ impl Frontend for Terminal {
     }
 }
 
+/// Adds the responses that need no waiting, and returns anything else that has come behind them.
+fn add_ready_responses(
+    batch: &mut Vec<Response>,
+    running: &mut (impl Stream<Item = Output> + Unpin),
+) -> Option<Option<Output>> {
+    while batch.len() < BATCH_LIMIT {
+        match running.next().now_or_never()? {
+            Some(Output::Response(response)) => batch.push(response),
+            other => return Some(other),
+        }
+    }
+    None
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Printer {
     json: bool,
@@ -371,12 +385,8 @@ impl Printer {
                     }
                     return Ok(if usage.until_ctrl_c { 0 } else { INTERRUPTED });
                 }
-                output = async {
-                    match pending.take() {
-                        Some(output) => output,
-                        None => running.next().await,
-                    }
-                } => output,
+                Some(output) = async { pending.take() } => output,
+                output = running.next() => output,
             };
             if !matches!(output, Some(Output::Status(_))) {
                 eprint!("{}", std::mem::take(&mut clear));
@@ -385,13 +395,7 @@ impl Printer {
                 None => return Ok(0),
                 Some(Output::Response(response)) => {
                     let mut batch = vec![response];
-                    while batch.len() < BATCH_LIMIT && pending.is_none() {
-                        match running.next().now_or_never() {
-                            Some(Some(Output::Response(response))) => batch.push(response),
-                            Some(other) => pending = Some(other),
-                            None => break,
-                        }
-                    }
+                    pending = add_ready_responses(&mut batch, &mut running);
                     // A slow reader blocks this, and the connections must go on answering pings.
                     let is_shell = terminal.is_shell;
                     let print = move || batch.iter().try_for_each(|it| self.print(it, is_shell));
