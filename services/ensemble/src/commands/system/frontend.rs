@@ -15,8 +15,8 @@ use chassis::client::channel::{Connector, is_address};
 use chassis::platform::{StopSignals, ctrl_c};
 use clap::{ArgMatches, Args};
 use command::{
-    Cache, Certs, Commands, FILE_LIMIT, Form, Frontend, INTERRUPTED, Node, Output, OutputStream,
-    Program, Response, Usage, has_role,
+    Cache, Certs, Commands, FILE_LIMIT, Failure, Form, Frontend, INTERRUPTED, Node, Output,
+    OutputStream, Program, Response, Usage, has_role,
 };
 use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
@@ -334,6 +334,24 @@ impl Frontend for Terminal {
     }
 }
 
+/// Prints why a command has failed, and returns its exit code.
+fn report_failure(
+    mut failure: Failure,
+    terminal: &Terminal,
+    commands: &Commands,
+    usage: Usage,
+) -> u8 {
+    if failure.unreachable
+        && let Some(advice) = terminal.advice(usage)
+    {
+        failure.remedy = advice;
+    }
+    if !failure.reason.is_empty() {
+        terminal.report(commands, &failure.to_string());
+    }
+    failure.code
+}
+
 /// Adds the responses that need no waiting, and returns anything else that has come behind them.
 fn add_ready_responses(
     batch: &mut Vec<Response>,
@@ -416,16 +434,8 @@ impl Printer {
                     }
                 }
                 Some(Output::Progress(text)) => terminal.report(commands, &text),
-                Some(Output::Failure(mut failure)) => {
-                    if failure.unreachable
-                        && let Some(advice) = terminal.advice(usage)
-                    {
-                        failure.remedy = advice;
-                    }
-                    if !failure.reason.is_empty() {
-                        terminal.report(commands, &failure.to_string());
-                    }
-                    return Ok(failure.code);
+                Some(Output::Failure(failure)) => {
+                    return Ok(report_failure(failure, terminal, commands, usage));
                 }
             }
         }
