@@ -169,8 +169,8 @@ fn up_adds_services_to_a_running_topology() {
     assert!(sandbox.succeed(&["up"]).contains("one is already running"));
     // In the foreground, Ctrl-C stops only the added services.
     let second = sandbox.start(&["two"]);
-    let output = sandbox.wait_for_output("two: 1 process is healthy after");
-    assert!(output.contains("pink | "), "its log is missing: {output}");
+    sandbox.wait_for_output("two: 1 process is healthy after");
+    sandbox.wait_for_output("pink | ");
     assert_eq!(sandbox.ps()["profiles"], serde_json::json!(["one", "two"]));
     send(second, Signal::INT);
     assert_eq!(sandbox.wait_for_exit(), Some(0));
