@@ -435,7 +435,8 @@ fn dirty_read_of_an_intermediate_write_fails() {
 
 #[test]
 fn replicating_each_write_separately_fails_without_any_latency() {
-    let flags = format!("{READ_COMMITTED} --time-limit 8 --rate 1000 --convergence-timeout 0.2");
+    let flags = READ_COMMITTED.replace("--nemesis partition", "--convergence-timeout 0.2");
+    let flags = format!("{flags} --time-limit 3 --rate 1000");
     assert_fails("txn/no-intermediate-reads", &flags, || write_by_write(registers));
 }
 
