@@ -24,9 +24,9 @@ use chassis::{
     Chassis, EffectHandler, Events, HopSpans, Inbox, PendingRequests, RpcResult, Services,
     Shutdown, advice,
 };
-use chord_protocol::{
-    Change, Chord, Event, Handicap, Interval, Message, Mode, Neighbors, Notification,
-    OperationError, OperationResult, Peer, Record, Request, View,
+use chord_protocol::{Event, Handicap, Interval, Message, Mode, Neighbors, Peer};
+use chord_store::{
+    Change, Chord, Notification, OperationError, OperationResult, Record, Request, View,
 };
 use proto::ensemble::chord::v1::node_service_server::NodeServiceServer;
 use protocol::links::RECOVERY_PERIOD;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use chassis::stored;
-use chord_protocol::{Change, Record, StoredNode};
+use chord_store::{Change, Record, StoredNode};
 use serde::{Deserialize, Serialize};
 use wal::frame::FRAME_HEADER;
 use wal::{Advice, Directory, Log, Origin, Position, Replay, segment};
@@ -152,7 +152,8 @@ fn origin(meta: &Meta) -> Origin {
 
 #[cfg(test)]
 mod tests {
-    use chord_protocol::{Chord, Config, Content, Id, Item, Membership, Peer, StoredVotes};
+    use chord_protocol::{Config, Content, Id, Item, Membership, Peer};
+    use chord_store::{Chord, StoredVotes};
     use rand::SeedableRng as _;
     use rand::rngs::StdRng;
     use testing::samples::{self, Schema};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::ensure;
-use chord_protocol::{Action, Chord, Config, Id, Mode, Notification, Operation, Peer, Request};
+use chord_protocol::{Action, Config, Id, Mode, Operation, Peer};
+use chord_store::{Chord, Notification, Request};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_client::NodeServiceClient;
 use protocol::{NodeId, RequestId};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use chord_protocol::Stage;
+use chord_store::Stage;
 use smallvec::{SmallVec, smallvec};
 
 use crate::set::Set;

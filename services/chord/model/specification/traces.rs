@@ -14,10 +14,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chord_protocol::{
-    self as real, Action, Body, Change, Chord, Config, Content, Event, Id, IdSpace, Interval, Key,
-    Mode, Notification, Operation, Outcome, Peer, PeerRequest, PeerResponse, Proposal, Stage, Step,
-    Timer, Value,
+    self as real, Action, Body, Config, Content, Event, Id, IdSpace, Interval, Key, Mode,
+    Operation, Outcome, Peer, PeerRequest, PeerResponse, Proposal, Step, Value,
 };
+use chord_store::{Change, Chord, Notification, Stage, Timer};
 use protocol::{Effect, Input, LinkReport, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
@@ -351,10 +351,10 @@ fn is_found(effect: &Effect<Chord>) -> bool {
 impl Protocol for Traced {
     type Message = (real::Message, Option<Counterpart>);
     type Timer = Timer;
-    type Request = real::Request;
+    type Request = chord_store::Request;
     type Notification = Notification;
-    type Record = real::Record;
-    type View = real::View;
+    type Record = chord_store::Record;
+    type View = chord_store::View;
 
     const USES_HINTS: bool = Chord::USES_HINTS;
 
@@ -375,7 +375,7 @@ impl Protocol for Traced {
             Input::Synced(count) => Input::Synced(count),
             Input::Timeout(timer) => Input::Timeout(timer),
             Input::Request(request) => {
-                if let real::Request::Execute(id, operation, ..) = &request {
+                if let chord_store::Request::Execute(id, operation, ..) = &request {
                     let Replay { voting, state, clients, .. } =
                         &mut *self.replay.lock().expect("not poisoned");
                     clients.begin(*id, operation, *voting, state);
@@ -420,7 +420,7 @@ impl Protocol for Traced {
         self.chord.round_trips_per_request()
     }
 
-    fn view(&self) -> real::View {
+    fn view(&self) -> chord_store::View {
         self.chord.view()
     }
 }
@@ -475,7 +475,7 @@ fn run(seed: u64) -> State {
             _ if gone.contains(&node) => {
                 let other = *nodes.choose(&mut random).expect("there are nodes");
                 replay.lock().expect("not poisoned").forgetting.insert(other.0 as usize);
-                ring.request(other, real::Request::Forget(vec![node.into(), other.into()]));
+                ring.request(other, chord_store::Request::Forget(vec![node.into(), other.into()]));
             }
             _ if !ring.is_up(node) => ring.start(node),
             0..2 => ring.crash(node),
@@ -513,11 +513,11 @@ fn unreliable_network() -> FaultProfile {
     }
 }
 
-fn request(number: u64, random: &mut StdRng) -> real::Request {
+fn request(number: u64, random: &mut StdRng) -> chord_store::Request {
     let actions = [Action::Find, Action::Overwrite(number.to_string().into()), Action::Remove];
     let action = actions.choose(random).expect("there are actions").clone();
     let operation = Operation { id: Id(random.random_range(0..NODES as u64)), key: KEY, action };
-    real::Request::Execute(RequestId(number), operation, Mode::Iterative, 10 * ROUND)
+    chord_store::Request::Execute(RequestId(number), operation, Mode::Iterative, 10 * ROUND)
 }
 
 #[test]

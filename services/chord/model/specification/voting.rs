@@ -3,7 +3,7 @@
 //!
 //! Each id has one key. Each node has a *voter*, whose state is on its disk, and may have a
 //! *candidate*, whose state is in its memory. A candidate sends [`Request`]s, voters respond, and
-//! the candidate goes through the six [`Stage`]s of `protocol/src/replicated/election.rs`.
+//! the candidate goes through the six [`Stage`]s of `store/src/replicated/election.rs`.
 //!
 //! The ring is left out: it may suggest any [`Election`] at any time. So are clocks: a lease lasts
 //! until someone waits for it. `checks.rs` explores all orders of the steps in this file, and
@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use chord_protocol::Stage;
+use chord_store::Stage;
 use smallvec::smallvec;
 
 use crate::rules::Rule;

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use chord_protocol::{
-    Body, Change, Chord, Event, Interval, Message, Notification, PeerResponse, Request,
-    StoredVotes, Timer,
-};
+use chord_protocol::{Body, Event, Interval, Message, PeerResponse};
+use chord_store::{Change, Chord, Notification, Request, StoredVotes, Timer};
 use protocol::{Effect, Input, NodeId, Protocol as _};
 use simulator::{Bug, Mutation, list};
 

@@ -16,9 +16,8 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chord_protocol::{
-    Action, Id, IdSpace, Key, Notification, Operation, OperationError, Outcome, Value,
-};
+use chord_protocol::{Action, Id, IdSpace, Key, Operation, Outcome, Value};
+use chord_store::{Notification, OperationError};
 use history::linearizability;
 use protocol::{NodeId, RequestId};
 use simulator::{Call, Run, Stop, Violation, list};

@@ -8,9 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chord_protocol::{
-    Change, Chord, Event, Group, Id, IdSpace, Interval, Notification, StoredVotes, Voter,
-};
+use chord_protocol::{Event, Group, Id, IdSpace, Interval, Voter};
+use chord_store::{Change, Chord, Notification, StoredVotes};
 use protocol::{NodeId, Protocol as _};
 use simulator::{
     EventCounts, Invariant, Observation, Run, Setup, Simulator, Stop, Violation, require,

@@ -4,9 +4,10 @@
 use std::borrow::Cow;
 
 use chord_protocol::{
-    Action, Body, Chord, Hop, Id, Item, Key, Listing, Message, Operation, Outcome, Peer,
-    PeerRequest, PeerResponse, Reason, Rejection, Request, Step,
+    Action, Body, Hop, Id, Item, Key, Listing, Message, Operation, Outcome, Peer, PeerRequest,
+    PeerResponse, Reason, Rejection, Step,
 };
+use chord_store::{Chord, Request};
 use protocol::Protocol as _;
 use simulator::{Label, list};
 

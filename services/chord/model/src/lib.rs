@@ -35,9 +35,10 @@ use anyhow::{Context as _, Result, ensure};
 use chord_protocol::PeerRequest::{Execute, HandOver, Replicate};
 use chord_protocol::PeerResponse::{Executed, Keys, Reconciled};
 use chord_protocol::{
-    Action, Additions, Body, Chord, Config, ITEMS_BYTES, Id, IdSpace, Item, Message, Mode,
-    Notification, Operation, Outcome, Peer, Record, Request, Timer, Totals, VALUE_LIMIT, View,
+    Action, Additions, Body, Config, ITEMS_BYTES, Id, IdSpace, Item, Message, Mode, Operation,
+    Outcome, Peer, Totals, VALUE_LIMIT,
 };
+use chord_store::{Chord, Notification, Record, Request, Timer, View};
 use protocol::{NodeId, Protocol as _};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;

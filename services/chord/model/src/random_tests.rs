@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use chord_protocol::{Event, Handicap, Notification, OperationError, Outcome, VALUE_LIMIT};
+use chord_protocol::{Event, Handicap, Outcome, VALUE_LIMIT};
+use chord_store::{Notification, OperationError};
 use protocol::{NodeId, RequestId};
 use rand::Rng as _;
 use rand::rngs::StdRng;

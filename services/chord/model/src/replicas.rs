@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chord_protocol::{Chord, Content, Group, Id, Item};
+use chord_protocol::{Content, Group, Id, Item};
+use chord_store::Chord;
 use serde::Serialize;
 
 use crate::labels::{describe_key, text};

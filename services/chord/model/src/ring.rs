@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use chord_protocol::{Chord, Id, IdSpace, Interval, Invariants, Key, Member, Voter};
+use chord_protocol::{Id, IdSpace, Interval, Invariants, Key, Member, Voter};
+use chord_store::Chord;
 use protocol::Protocol as _;
 use simulator::{Invariant, Violation, require};
 

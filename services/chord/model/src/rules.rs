@@ -61,37 +61,37 @@ pub(crate) const REROUTE: Rule = rule!(
 
 // Operations of clients.
 pub(crate) const RESPONSIBLE: Rule =
-    rule!(OWNER_TEXT, "protocol/src/storage.rs", check_responsible, "if ring.own_interval()");
+    rule!(OWNER_TEXT, "store/src/storage.rs", check_responsible, "if ring.own_interval()");
 pub(crate) const SERVE: Rule =
-    rule!(OWNER_TEXT, "protocol/src/single_copy.rs", serve, "match check_responsible");
+    rule!(OWNER_TEXT, "store/src/single_copy.rs", serve, "match check_responsible");
 pub(crate) const SERVE_WITH_LEASE: Rule = rule!(
     "The responsible node serves a key only while it has a lease from its group (Gray and \
      Cheriton, 1989)",
-    "protocol/src/replicated/replication.rs",
+    "store/src/replicated/replication.rs",
     time_at,
     "match (self.leased_term"
 );
 pub(crate) const WRITE: Rule = rule!(
     "A write first locates the responsible node, and is then sent to it",
-    "protocol/src/operations.rs",
+    "store/src/operations.rs",
     on_outcome,
     "Outcome::Located(time)"
 );
 pub(crate) const FINISH: Rule = rule!(
     "The node that the client contacted returns the result, or the reason for the failure",
-    "protocol/src/operations.rs",
+    "store/src/operations.rs",
     finish,
     "Notification::Completed"
 );
 pub(crate) const GIVE_UP: Rule = rule!(
     "Without retries, an operation fails as soon as its first lookup does",
-    "protocol/src/operations.rs",
+    "store/src/operations.rs",
     on_undelivered,
     "if ring.is_member()"
 );
 pub(crate) const BACK_OFF: Rule = rule!(
     "A failed operation is retried with backoff until its deadline",
-    "protocol/src/operations.rs",
+    "store/src/operations.rs",
     retry_later,
     "let backoff ="
 );
@@ -205,49 +205,49 @@ pub(crate) const LIST: Rule = rule!(
 
 // Keys that move, and departures.
 pub(crate) const GIVE_KEYS: Rule =
-    rule!(MOVE_TEXT, "protocol/src/single_copy.rs", on_pull, "first_items");
+    rule!(MOVE_TEXT, "store/src/single_copy.rs", on_pull, "first_items");
 pub(crate) const TAKE_KEYS: Rule =
-    rule!(MOVE_TEXT, "protocol/src/single_copy.rs", on_response, "PeerResponse::Keys");
+    rule!(MOVE_TEXT, "store/src/single_copy.rs", on_response, "PeerResponse::Keys");
 pub(crate) const BEGIN_LEAVING: Rule =
     rule!(LEAVE_TEXT, "protocol/src/ring/leave.rs", begin_leaving, "Phase::Member =>");
 pub(crate) const HAND_OVER: Rule =
-    rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", call_successor, "PeerRequest::HandOver");
+    rule!(LEAVE_TEXT, "store/src/single_copy.rs", call_successor, "PeerRequest::HandOver");
 pub(crate) const TAKE_OVER: Rule =
-    rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", on_hand_over, "if accepts");
+    rule!(LEAVE_TEXT, "store/src/single_copy.rs", on_hand_over, "if accepts");
 pub(crate) const HANDED_OVER: Rule =
-    rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", on_response, "PeerResponse::HandedOver");
+    rule!(LEAVE_TEXT, "store/src/single_copy.rs", on_response, "PeerResponse::HandedOver");
 pub(crate) const NEIGHBOR_LEAVES: Rule =
     rule!(LEAVE_TEXT, "protocol/src/ring/leave.rs", on_leave, "if was_predecessor");
 pub(crate) const LEAVE: Rule =
-    rule!(LEAVE_TEXT, "protocol/src/single_copy.rs", continue_leaving, "if ring.leaving_since()");
+    rule!(LEAVE_TEXT, "store/src/single_copy.rs", continue_leaving, "if ring.leaving_since()");
 pub(crate) const LEAVE_GROUPS: Rule = rule!(
     "A leaving node tells its neighbors, and stays until no group includes it",
-    "protocol/src/replicated.rs",
+    "store/src/replicated.rs",
     continue_leaving,
     "if is_released"
 );
 
 // Replication.
 pub(crate) const VOTE: Rule =
-    rule!(ELECTION_TEXT, "protocol/src/replicated/voting.rs", vote, "if is_prepare &&");
+    rule!(ELECTION_TEXT, "store/src/replicated/voting.rs", vote, "if is_prepare &&");
 pub(crate) const COUNT_VOTE: Rule = rule!(
     ELECTION_TEXT,
-    "protocol/src/replicated/election.rs",
+    "store/src/replicated/election.rs",
     on_vote,
     "Stage::Prepare if vote.is_granted"
 );
 pub(crate) const ELECTED: Rule =
-    rule!(ELECTION_TEXT, "protocol/src/replicated/promises.rs", elect, "let agrees =");
+    rule!(ELECTION_TEXT, "store/src/replicated/promises.rs", elect, "let agrees =");
 pub(crate) const ELECTED_AFTER_LOSS: Rule = rule!(
     "A node that takes over ids without reaching a copy of every write reports that keys may be \
      lost",
-    "protocol/src/replicated/election.rs",
+    "store/src/replicated/election.rs",
     prepare,
     "in term.promises.damaged_parts()"
 );
 pub(crate) const SYNC: Rule = rule!(
     "A copy counts only once it is on disk",
-    "protocol/src/replicated/journal.rs",
+    "store/src/replicated/journal.rs",
     release,
     "while let Some((_, action))"
 );
@@ -259,31 +259,27 @@ pub(crate) const RESUME: Rule = rule!(
 );
 pub(crate) const PRELOAD: Rule = rule!(
     "A node gets a copy of many keys before it takes them over",
-    "protocol/src/replicated/preloading.rs",
+    "store/src/replicated/preloading.rs",
     on_preload,
     "let has_quorum"
 );
 pub(crate) const TELL_GROUP: Rule =
-    rule!(GROUP_TEXT, "protocol/src/replicated.rs", respond, "PeerRequest::GetAssignments");
+    rule!(GROUP_TEXT, "store/src/replicated.rs", respond, "PeerRequest::GetAssignments");
 pub(crate) const LEARN_GROUP: Rule =
-    rule!(GROUP_TEXT, "protocol/src/replicated/voting.rs", learn, "for (part, known) in");
+    rule!(GROUP_TEXT, "store/src/replicated/voting.rs", learn, "for (part, known) in");
 pub(crate) const REPLICATE: Rule =
-    rule!(COPY_TEXT, "protocol/src/replicated/replication.rs", replicate, "for peer in");
+    rule!(COPY_TEXT, "store/src/replicated/replication.rs", replicate, "for peer in");
 pub(crate) const STORE_COPY: Rule =
-    rule!(COPY_TEXT, "protocol/src/replicated/replication.rs", on_replicate, "for item in");
+    rule!(COPY_TEXT, "store/src/replicated/replication.rs", on_replicate, "for item in");
 pub(crate) const COMPLETE_WRITE: Rule =
-    rule!(COPY_TEXT, "protocol/src/replicated/replication.rs", try_complete, "let enough =");
+    rule!(COPY_TEXT, "store/src/replicated/replication.rs", try_complete, "let enough =");
 pub(crate) const COMPARE: Rule =
-    rule!(COMPARE_TEXT, "protocol/src/replicated/anti_entropy.rs", on_compare, "let same =");
-pub(crate) const RECONCILE: Rule = rule!(
-    COMPARE_TEXT,
-    "protocol/src/replicated/anti_entropy.rs",
-    on_reconcile,
-    "let (missing_keys"
-);
+    rule!(COMPARE_TEXT, "store/src/replicated/anti_entropy.rs", on_compare, "let same =");
+pub(crate) const RECONCILE: Rule =
+    rule!(COMPARE_TEXT, "store/src/replicated/anti_entropy.rs", on_reconcile, "let (missing_keys");
 pub(crate) const REPAIR: Rule = rule!(
     COMPARE_TEXT,
-    "protocol/src/replicated/anti_entropy.rs",
+    "store/src/replicated/anti_entropy.rs",
     on_repair,
     "PeerResponse::Reconciled"
 );

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chord_protocol::{
-    Action, Additions, Body, Chord, Event, Handicap, Hop, Interval, Item, Message, Notification,
-    OperationError, OperationResult, Outcome, Peer, PeerRequest, PeerResponse, Reason, Timer, View,
+    Action, Additions, Body, Event, Handicap, Hop, Interval, Item, Message, Outcome, Peer,
+    PeerRequest, PeerResponse, Reason,
 };
+use chord_store::{Chord, Notification, OperationError, OperationResult, Timer, View};
 use protocol::{Effect, NodeId, RequestId};
 use simulator::{NarratedStep, Rule, Sentence, Trigger, list};
 

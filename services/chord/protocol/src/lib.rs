@@ -1,24 +1,19 @@
-//! Chord as a pure state machine, built in layers. Start with `ring.rs`, which contains the paper's
-//! algorithm.
+//! Chord's ring as a pure state machine. Start with `ring.rs`, which contains the paper's
+//! algorithm. The keys are kept by `chord-store`, which builds on this crate.
 //!
 //! | file | what it contains |
 //! |---|---|
 //! | `ring` | [`Ring`]: `find_successor`, `join`, `stabilize`, `notify`, `fix_fingers`, … |
 //! | `ring/calls`, `ring/lookup` | the paper's remote calls and lookups, as messages |
 //! | `ring/bootstrap`, `ring/leave` | choosing between `create` and `join`; leaving the ring |
-//! | `record`, `ring/restart` | what a node keeps on disk; returning to the ring with it |
+//! | `ring/restart` | returning to the ring after a restart |
 //! | `ring/stepping_aside` | giving up ids while the node is unfit to serve |
 //! | `ring/detours` | reaching a node through a third one |
 //! | `ring/additions` | the hooks through which the paper's algorithm calls our additions |
 //! | `ring/…` | one file for each of the [`Additions`], starting with the failure it prevents |
 //! | `ring/handle` | the ring's interface to the layers above it |
-//! | `single_copy` | Lab 5's store, which keeps each key only on its successor |
-//! | `replicated` | the fault-tolerant store: groups, elections, leases, and their guarantees |
-//! | `storage`, `store`, `group` | the trait that both stores implement; a node's items; quorums |
-//! | `operations` | find, save, remove and list for local callers |
-//! | `chord` | [`Chord`]: a complete node, which connects the ring, a store and the operations |
 //! | `id_space`, `types`, `message` | ids and intervals; the basic types; the messages |
-//! | `config`, `interface`, `view` | settings; requests and notifications; state snapshots |
+//! | `config`, `events` | settings; what a node reports |
 //! | `invariants` | checks that the members agree with each other, including Zave's invariant |
 //!
 //! With all additions on, the ring repairs itself as long as fewer than r nodes fail at once. There
@@ -27,43 +22,30 @@
 //! other, so a Byzantine node can corrupt the ring. Verifying the nodes' identities is the
 //! service's job.
 
-mod chord;
 mod config;
-mod group;
+mod events;
 mod id_space;
-mod interface;
 mod invariants;
 mod message;
-mod operations;
-mod record;
-mod replicated;
 mod ring;
-mod single_copy;
-mod storage;
-mod store;
 mod types;
-mod view;
 
-pub use self::chord::Chord;
 pub use self::config::{Additions, Config};
-pub use self::group::{Assignment, Group, Proposal, Voter};
+pub use self::events::{Event, Handicap, Totals};
 pub use self::id_space::{Id, IdSpace, Interval};
-pub use self::interface::{
-    Event, Handicap, Neighbors, Notification, OperationError, OperationResult, Request, Timer,
-};
 pub use self::invariants::{Invariants, Member};
 pub use self::message::{
-    Body, Fingerprint, MemberCount, Message, NodeInfo, Page, PeerRequest, PeerResponse, Route,
-    Step, Vote,
+    Assignment, Body, Fingerprint, Group, MemberCount, Message, NodeInfo, Page, PeerRequest,
+    PeerResponse, Proposal, Route, Step, Vote, Voter,
 };
-pub use self::record::{Change, Membership, Record, StoredNode};
-pub use self::replicated::{Stage, StoredVotes};
-pub use self::ring::{Caller, Ring, RingRequest, RingTimer, RingView, Upcall};
+pub use self::ring::{
+    Caller, FingerRun, Membership, Neighbors, Ring, RingHandle, RingRequest, RingTimer, RingView,
+    Upcall,
+};
 pub use self::types::{
     Action, Attempt, Content, Hop, Item, Key, Listing, Mode, Operation, Outcome, Peer, Reason,
     Rejection, Timestamp, Value, Version, WriteId,
 };
-pub use self::view::{FingerRun, HopView, LookupView, Totals, View};
 
 /// The longest key, in bytes.
 pub const KEY_LIMIT: usize = 4 << 10;

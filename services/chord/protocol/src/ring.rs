@@ -49,9 +49,10 @@ use self::bootstrap::{Bootstrap, Joining};
 use self::calls::{Calls, Purpose};
 use self::failure_detector::FailureDetector;
 use self::finger_table::FingerTable;
-pub(crate) use self::handle::RingHandle;
-pub use self::interface::{Caller, RingRequest, RingTimer, RingView, Upcall};
+pub use self::handle::RingHandle;
+pub use self::interface::{Caller, FingerRun, Neighbors, RingRequest, RingTimer, RingView, Upcall};
 use self::lookup::{Goal, Lookup};
+pub use self::restart::Membership;
 use crate::{Config, Event, Id, IdSpace, Interval, Message, NodeInfo, Peer, Reason};
 
 /// A ring node. It routes lookups, but stores no keys.
@@ -407,7 +408,7 @@ impl Ring {
     }
 
     /// The response to another node that asks about this node's neighbors.
-    pub(crate) fn node_info(&self) -> NodeInfo {
+    pub fn node_info(&self) -> NodeInfo {
         NodeInfo {
             member: self.is_member(),
             leaving: self.is_leaving(),

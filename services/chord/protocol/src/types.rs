@@ -160,7 +160,7 @@ pub struct Operation {
 
 impl Operation {
     /// The size of its key and its value.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let (Action::Save(value) | Action::Overwrite(value)) = &self.action else {
             return self.key.len();
         };

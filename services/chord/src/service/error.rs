@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chassis::status::{self, exhausted};
-use chord_protocol::OperationError;
+use chord_store::OperationError;
 use tonic::{Code, Status};
 
 const BUSY_DELAY: Duration = Duration::from_millis(50);

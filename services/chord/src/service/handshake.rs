@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use chassis::Inbox;
 use chassis::peers::{self, Hooks};
-use chord_protocol::{Chord, Peer, Request};
+use chord_protocol::Peer;
+use chord_store::{Chord, Request};
 use protocol::{Input, NodeId};
 use tonic::{Code, Status};
 

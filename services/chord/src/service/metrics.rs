@@ -1,7 +1,7 @@
 //! A node's metrics.
 
 use chassis::telemetry::{Metric, lost_messages};
-use chord_protocol::{OperationError, View};
+use chord_store::{OperationError, View};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Meter};
 

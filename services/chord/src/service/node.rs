@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use chassis::status::invalid;
 use chassis::{log_limited, rejectable, time_left};
-use chord_protocol::{
-    Action, FingerRun, Id, Key, Mode, Operation, OperationError, OperationResult, Outcome, Peer,
-    Request, View,
-};
+use chord_protocol::{Action, FingerRun, Id, Key, Mode, Operation, Outcome, Peer};
+use chord_store::{OperationError, OperationResult, Request, View};
 use proto::ensemble::chord::v1 as pb;
 use proto::ensemble::chord::v1::node_service_server::NodeService;
 use protocol::Input;

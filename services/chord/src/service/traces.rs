@@ -2,7 +2,8 @@
 //! replication. Ring maintenance is not traced.
 
 use chassis::{Hop, TimerKind, TraceRules};
-use chord_protocol::{Body, Chord, Message, Outcome, PeerRequest, PeerResponse, Rejection, Timer};
+use chord_protocol::{Body, Message, Outcome, PeerRequest, PeerResponse, Rejection};
+use chord_store::{Chord, Timer};
 
 use super::Service;
 

@@ -16,7 +16,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::ensure;
-use chord_protocol::{IdSpace, Interval, Invariants, Member, View};
+use chord_protocol::{IdSpace, Interval, Invariants, Member};
+use chord_store::View;
 use command::checks::{Changes, Checks, Observation, Processes, Time, Verdict, clock};
 use serde::Deserialize;
 

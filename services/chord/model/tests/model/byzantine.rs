@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use chord_model::{Members, key_id};
 use chord_protocol::{
-    Action, Assignment, Attempt, Body, Chord, Config, Content, Fingerprint, Group, Hop, Id,
-    IdSpace, Interval, Item, Key, MemberCount, Message, Mode, NodeInfo, Notification, Operation,
-    Outcome, Page, Peer, PeerRequest, PeerResponse, Proposal, Reason, Record, Rejection, Request,
-    Route, Step as VoteStep, Timer, Timestamp, Version, View, Vote, Voter, WriteId,
+    Action, Assignment, Attempt, Body, Config, Content, Fingerprint, Group, Hop, Id, IdSpace,
+    Interval, Item, Key, MemberCount, Message, Mode, NodeInfo, Operation, Outcome, Page, Peer,
+    PeerRequest, PeerResponse, Proposal, Reason, Rejection, Route, Step as VoteStep, Timestamp,
+    Version, Vote, Voter, WriteId,
 };
+use chord_store::{Chord, Notification, Record, Request, Timer, View};
 use protocol::{Effect, Input, NodeId, Outbox, Protocol, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;

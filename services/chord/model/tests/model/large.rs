@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chord_model::{Members, key_id};
-use chord_protocol::{
-    Action, Chord, Config, Id, IdSpace, Mode, Notification, OperationError, OperationResult,
-    Outcome, Record, Request, Value,
-};
+use chord_protocol::{Action, Config, Id, IdSpace, Mode, Outcome, Value};
+use chord_store::{Chord, Notification, OperationError, OperationResult, Record, Request};
 use protocol::{NodeId, RequestId};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

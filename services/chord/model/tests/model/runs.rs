@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chord_model::{ChordModel, Members};
-use chord_protocol::{Id, IdSpace, Notification};
+use chord_protocol::{Id, IdSpace};
+use chord_store::Notification;
 use protocol::NodeId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

@@ -20,13 +20,14 @@ use crate::{
 };
 
 /// The ring, together with its unhandled effects.
-pub(crate) struct RingHandle {
+pub struct RingHandle {
     ring: Ring,
-    pub(crate) effects: Outbox<Ring>,
+    /// The layer above must drain these after each call.
+    pub effects: Outbox<Ring>,
     /// The counters of the layers above.
-    pub(crate) totals: Totals,
+    pub totals: Totals,
     /// The id, key and path of the last completed operation. Only the view reads it.
-    pub(crate) last_lookup: Option<(Id, Key, Vec<Hop>)>,
+    pub last_lookup: Option<(Id, Key, Vec<Hop>)>,
 }
 
 impl Debug for RingHandle {
@@ -44,37 +45,43 @@ impl Deref for RingHandle {
 }
 
 impl RingHandle {
-    pub(crate) fn new(ring: Ring) -> Self {
+    /// Wraps a ring.
+    pub fn new(ring: Ring) -> Self {
         Self { ring, effects: Outbox::default(), totals: Totals::default(), last_lookup: None }
     }
 
-    pub(crate) fn set_time(&mut self, now: Duration) {
+    /// Must be called at the beginning of each step.
+    pub fn set_time(&mut self, now: Duration) {
         self.ring.now = now;
     }
 
-    pub(crate) fn now(&self) -> Duration {
+    /// The time of the current step.
+    pub fn now(&self) -> Duration {
         self.ring.now
     }
 
-    pub(crate) fn step(&mut self, input: Input<Ring>) {
+    /// Passes an input to the ring.
+    pub fn step(&mut self, input: Input<Ring>) {
         self.ring.step(self.ring.now, input, &mut self.effects);
     }
 
-    pub(crate) fn random(&mut self) -> &mut StdRng {
+    /// The node's only source of random numbers.
+    pub fn random(&mut self) -> &mut StdRng {
         &mut self.ring.random
     }
 
-    pub(crate) fn emit(&mut self, event: Event) {
+    /// Reports an event, in order with the ring's own.
+    pub fn emit(&mut self, event: Event) {
         self.effects.notify(Upcall::Event(event));
     }
 
     /// A random number that changes only when the node starts without stored data.
-    pub(crate) fn identity(&self) -> u64 {
+    pub fn identity(&self) -> u64 {
         self.ring.bootstrap.identity
     }
 
     /// Whether the node is alone, or its successor knows about it.
-    pub(crate) fn is_accepted(&self) -> bool {
+    pub fn is_accepted(&self) -> bool {
         let is_alone = self.successors().is_empty() && self.predecessor().is_none();
         is_alone || self.ring.zave.accepted_by == Some(self.successor().id)
     }
@@ -83,7 +90,7 @@ impl RingHandle {
 /// Lookups.
 impl RingHandle {
     /// Looks up the successor of an id through another node. [`Upcall::Found`] follows.
-    pub(crate) fn find_through(&mut self, other: &Peer, id: Id) -> RequestId {
+    pub fn find_through(&mut self, other: &Peer, id: Id) -> RequestId {
         let request_id = self.ring.calls.request_id();
         self.ring.look_up(id, Goal::Find(request_id), Some(other), &mut self.effects);
         request_id
@@ -91,7 +98,7 @@ impl RingHandle {
 
     /// Carries an operation to the successor of its id. [`Upcall::Delivered`] or
     /// [`Upcall::Undelivered`] follows, with the id of the lookup that this returns.
-    pub(crate) fn route(&mut self, operation: Operation, mode: Mode) -> RequestId {
+    pub fn route(&mut self, operation: Operation, mode: Mode) -> RequestId {
         let request_id = self.ring.calls.request_id();
         let lookup = Lookup::new(operation.id, Goal::Deliver(operation), None, mode);
         self.ring.lookups.insert(request_id, lookup);
@@ -100,14 +107,14 @@ impl RingHandle {
     }
 
     /// Restarts a lookup in iterative mode.
-    pub(crate) fn route_again(&mut self, lookup: RequestId) {
+    pub fn route_again(&mut self, lookup: RequestId) {
         self.ring.lookups.entry(lookup).and_modify(|lookup| lookup.mode = Mode::Iterative);
         self.ring.start_attempt(lookup, &mut self.effects);
     }
 
     /// Redirects a lookup to `peer`, the predecessor of the node that it found. Returns false, and
     /// does nothing, unless `peer` is closer to the id and still at or after it.
-    pub(crate) fn redirect(&mut self, request_id: RequestId, peer: &Peer) -> bool {
+    pub fn redirect(&mut self, request_id: RequestId, peer: &Peer) -> bool {
         let Some(lookup) = self.ring.lookups.get(&request_id) else { return false };
         let found = lookup.path.last().map_or(lookup.target, |hop| hop.peer.id);
         let remaining = |id: Id| self.ring.id_space.distance(lookup.target, id);
@@ -122,26 +129,27 @@ impl RingHandle {
     }
 
     /// Sends a second operation to the node that a lookup has found.
-    pub(crate) fn deliver(&mut self, lookup: RequestId, attempt: Attempt, operation: Operation) {
+    pub fn deliver(&mut self, lookup: RequestId, attempt: Attempt, operation: Operation) {
         self.ring.deliver(lookup, Some(attempt), operation, &mut self.effects);
     }
 
     /// The nodes that a lookup has visited so far.
-    pub(crate) fn path(&self, lookup: RequestId) -> &[Hop] {
+    pub fn path(&self, lookup: RequestId) -> &[Hop] {
         self.ring.lookups.get(&lookup).map_or(&[], |lookup| &lookup.path)
     }
 
     /// Ends a lookup, and returns its path.
-    pub(crate) fn end_lookup(&mut self, lookup: RequestId) -> Vec<Hop> {
+    pub fn end_lookup(&mut self, lookup: RequestId) -> Vec<Hop> {
         self.ring.lookups.remove(&lookup).map(|lookup| lookup.path).unwrap_or_default()
     }
 
-    pub(crate) fn lookups(&self) -> usize {
+    /// The number of lookups in progress.
+    pub fn lookups(&self) -> usize {
         self.ring.lookups.len()
     }
 
     /// Responds to an [`Upcall::Deliver`].
-    pub(crate) fn reply(&mut self, caller: Caller, outcome: Outcome) {
+    pub fn reply(&mut self, caller: Caller, outcome: Outcome) {
         match caller {
             Caller::Own(lookup) => self.effects.notify(Upcall::Delivered(lookup, outcome)),
             Caller::Peer(peer, request_id) => {
@@ -162,7 +170,7 @@ impl RingHandle {
 impl RingHandle {
     /// Sends a request. [`Upcall::Response`] follows with a response that passes `accepts`, or else
     /// [`Upcall::NoResponse`].
-    pub(crate) fn call(
+    pub fn call(
         &mut self,
         peer: &Peer,
         request: PeerRequest,
@@ -172,18 +180,19 @@ impl RingHandle {
     }
 
     /// Responds to an [`Upcall::Request`].
-    pub(crate) fn respond(&mut self, to: &Peer, request_id: RequestId, response: PeerResponse) {
+    pub fn respond(&mut self, to: &Peer, request_id: RequestId, response: PeerResponse) {
         self.ring.send(to, Body::Response { request_id, response }, &mut self.effects);
     }
 
-    pub(crate) fn set_links(&mut self, report: &LinkReport) {
+    /// Passes on the driver's measurements.
+    pub fn set_links(&mut self, report: &LinkReport) {
         self.ring.calls.link_margin = report.margin;
         self.ring.aside.set_links(report);
     }
 
     /// Sets the size of the stored items. Other nodes learn whether it is large, and receive
     /// [`Upcall::HasSpace`].
-    pub(crate) fn set_bytes(&mut self, bytes: u64) {
+    pub fn set_bytes(&mut self, bytes: u64) {
         let config = &self.ring.config;
         self.ring.calls.has_space = bytes < config.bytes_limit;
         self.ring.preloading.has_many_keys =
@@ -191,34 +200,36 @@ impl RingHandle {
     }
 
     /// Passes on the successor's response to [`PeerRequest::Preload`].
-    pub(crate) fn on_preloaded(&mut self, is_done: bool) {
+    pub fn on_preloaded(&mut self, is_done: bool) {
         self.ring.on_preloaded(is_done, &mut self.effects);
     }
 }
 
 /// Leaving.
 impl RingHandle {
-    pub(crate) fn begin_leaving(&mut self) {
+    /// Stops being a member. The node still responds, so that it can hand over its keys.
+    pub fn begin_leaving(&mut self) {
         self.ring.begin_leaving(&mut self.effects);
     }
 
     /// When the node began to leave, unless it has finished.
-    pub(crate) fn leaving_since(&self) -> Option<Duration> {
+    pub fn leaving_since(&self) -> Option<Duration> {
         let Phase::Leaving { since, .. } = self.ring.phase else { return None };
         Some(since)
     }
 
     /// Tells the neighbors and `others` that this node is leaving, at most once per round.
-    pub(crate) fn announce_leave(&mut self, others: BTreeSet<Peer>) {
+    pub fn announce_leave(&mut self, others: BTreeSet<Peer>) {
         self.ring.announce_leave(others, &mut self.effects);
     }
 
     /// Whether an announcement is still waiting for its response.
-    pub(crate) fn is_announcing_leave(&self) -> bool {
+    pub fn is_announcing_leave(&self) -> bool {
         self.ring.calls.pending.values().any(|call| matches!(call.purpose, Purpose::Leave))
     }
 
-    pub(crate) fn finish_leaving(&mut self) {
+    /// Ends the handover. [`Upcall::Left`] follows.
+    pub fn finish_leaving(&mut self) {
         self.ring.finish_leaving(&mut self.effects);
     }
 }

@@ -3,12 +3,9 @@
 use std::time::Duration;
 
 use protocol::RequestId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::{
-    Attempt, Event, FingerRun, Hop, Id, Neighbors, Operation, Outcome, Peer, PeerRequest,
-    PeerResponse,
-};
+use crate::{Attempt, Event, Hop, Id, Operation, Outcome, Peer, PeerRequest, PeerResponse};
 
 /// A request to the ring.
 #[derive(Clone, Debug)]
@@ -65,6 +62,15 @@ pub enum Upcall {
     HasSpace(Id, bool),
 }
 
+/// The neighbors of a node that has just joined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Neighbors {
+    /// The predecessor, or the node itself if it doesn't know one.
+    pub predecessor: Peer,
+    /// The successor, or the node itself if it is alone.
+    pub successor: Peer,
+}
+
 /// Where to send the result of an operation.
 #[derive(Clone, Debug)]
 pub enum Caller {
@@ -74,6 +80,17 @@ pub enum Caller {
     Peer(Peer, RequestId),
     /// To the node that began a recursive lookup, with the path.
     Route(Peer, RequestId, Vec<Hop>),
+}
+
+/// A run of fingers that point to the same node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FingerRun {
+    /// The index of the first, from 0.
+    pub index: u32,
+    /// The length of the run.
+    pub count: u32,
+    /// The node.
+    pub peer: Peer,
 }
 
 /// A snapshot of a ring node.

@@ -17,18 +17,18 @@ const LEFT_ROUNDS: u32 = 10;
 
 impl Ring {
     /// Whether the node has begun to leave.
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         matches!(self.phase, Phase::Leaving { .. } | Phase::Left)
     }
 
     /// Whether another node has recently announced that it is leaving.
-    pub(crate) fn has_left(&self, id: Id) -> bool {
+    pub fn has_left(&self, id: Id) -> bool {
         self.detector.left_until(id).is_some()
     }
 
     /// Whether a node's `Notify` counts. The announcement of its departure may have overtaken that
     /// message, and without a failure detector, it would then stay the predecessor forever.
-    pub(crate) fn may_become_predecessor(&self, id: Id) -> bool {
+    pub fn may_become_predecessor(&self, id: Id) -> bool {
         if self.config.additions.failure_detector {
             !self.detector.is_suspected(id)
         } else {

@@ -34,11 +34,12 @@ impl Ring {
     }
 
     /// Whether the node must ask its successor before it claims its ids.
-    pub(crate) fn wants_keys(&self) -> bool {
+    pub fn wants_keys(&self) -> bool {
         self.preloading.progress != Progress::Done && self.has_joined() && !self.has_handicap()
     }
 
-    pub(crate) fn has_many_keys(&self) -> bool {
+    /// See [`NodeInfo::has_many_keys`].
+    pub fn has_many_keys(&self) -> bool {
         self.preloading.has_many_keys
     }
 

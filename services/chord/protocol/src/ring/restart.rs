@@ -10,12 +10,34 @@
 //! ring.
 
 use protocol::Outbox;
+use serde::{Deserialize, Serialize};
 
 use super::{Phase, Purpose, Ring, Upcall};
-use crate::{Event, Membership, Peer, PeerRequest};
+use crate::{Event, Peer, PeerRequest};
 
 /// How many contacts a restarted node asks for its successor right away.
 const PROBES_LIMIT: usize = 8;
+
+/// Who a node is, and where it last was on its ring.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// The node's [`Voter::identity`](crate::Voter::identity).
+    pub identity: u64,
+    /// The identity of the node that created the ring.
+    pub ring: u64,
+    /// m: the number of bits of an id.
+    pub bits: u32,
+    /// The node's id and address.
+    pub me: Peer,
+    /// The node before it.
+    pub predecessor: Option<Peer>,
+    /// The nodes after it, in order.
+    pub successors: Vec<Peer>,
+    /// How many times in a row the node has stopped soon after it started. A stored record may end
+    /// before this field.
+    #[serde(default)]
+    pub short_runs: u32,
+}
 
 /// What a node remembers from before its restart.
 #[derive(Debug)]
@@ -27,7 +49,7 @@ pub(super) struct Restart {
 
 impl Ring {
     /// What a member must store, so that it can return to its ring.
-    pub(crate) fn membership(&self) -> Option<Membership> {
+    pub fn membership(&self) -> Option<Membership> {
         Some(Membership {
             identity: self.bootstrap.identity,
             ring: self.bootstrap.ring?,
@@ -40,7 +62,7 @@ impl Ring {
     }
 
     /// Called before the first step.
-    pub(crate) fn restore(&mut self, membership: Membership, voters: Vec<Peer>) {
+    pub fn restore(&mut self, membership: Membership, voters: Vec<Peer>) {
         assert_eq!(membership.bits, self.config.bits, "the records are from another id space");
         self.aside.restore(&membership, &voters);
         self.bootstrap.identity = membership.identity;

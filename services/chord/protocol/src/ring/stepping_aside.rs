@@ -74,7 +74,8 @@ impl Ring {
         matches!(self.phase, Phase::Member)
     }
 
-    pub(crate) fn is_aside(&self) -> bool {
+    /// Whether the node has given up its ids for now.
+    pub fn is_aside(&self) -> bool {
         self.has_handicap() || self.is_preloading() // preloading.rs
     }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chord::client::NodeState;
-use chord_protocol::{Id, IdSpace, Interval, Invariants, Member, View};
+use chord_protocol::{Id, IdSpace, Interval, Invariants, Member};
+use chord_store::View;
 use command::checks::{Guarantee, Verdict};
 use command::{Failure, watch};
 use serde_json::json;

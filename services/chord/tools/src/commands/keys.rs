@@ -1,7 +1,8 @@
 //! `ensemble chord put`, `get`, `delete`, `list` and `locate`.
 
 use chord::client::{Reply, Target};
-use chord_protocol::{HopView, Mode, PAGE_KEYS, VALUE_LIMIT};
+use chord_protocol::{Mode, PAGE_KEYS, VALUE_LIMIT};
+use chord_store::HopView;
 use command::bytes::{escape, put};
 use command::{Cell, Color, Failure, File, Table};
 use serde_json::{Map, Value, json};
