@@ -49,11 +49,20 @@ impl Cursor<'_> {
         loop {
             let next = self.rest.find(|next: char| !next.is_whitespace() && next != ',');
             self.advance(next.unwrap_or(self.rest.len()));
-            if !self.rest.starts_with(';') {
+            if !self.is_at_comment() {
                 return;
             }
             self.advance(self.line_length());
         }
+    }
+
+    /// A `#` begins a comment, unless it is EDN's `#_` or the tag of a map, as in `#jepsen.Op{`.
+    fn is_at_comment(&self) -> bool {
+        let Some(rest) = self.rest.strip_prefix('#') else { return self.rest.starts_with(';') };
+        let is_in_tag = |next: char| next.is_alphanumeric() || "./-_".contains(next);
+        let after_tag = rest.trim_start_matches(is_in_tag).trim_start_matches(' ');
+        let is_tag = rest.starts_with(char::is_alphabetic) && after_tag.starts_with('{');
+        !is_tag && !rest.starts_with('_')
     }
 
     /// Skips this bracket if it is next, and the blanks after it.
