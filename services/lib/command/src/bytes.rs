@@ -1,8 +1,9 @@
 //! Converts keys and values, which are bytes, to escaped text and back.
 
+use std::borrow::Cow;
+
 use anyhow::{Result, anyhow};
 pub use chassis::escape;
-use serde::ser::SerializeMap;
 use serde_json::{Map, Value};
 
 /// The maximum number of characters of a shortened value.
@@ -10,10 +11,6 @@ const WIDTH: usize = 80;
 
 /// The beginning of a long value, for a table.
 pub fn shortened(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && *byte != b'\\';
-    if bytes.len() <= WIDTH && bytes.iter().all(is_plain) {
-        return String::from_utf8_lossy(bytes).into_owned();
-    }
     let text = escape(&bytes[..bytes.len().min(4 * WIDTH)]);
     if text.chars().count() <= WIDTH && bytes.len() <= 4 * WIDTH {
         return text;
@@ -56,31 +53,21 @@ fn invalid_escape(after: &str) -> anyhow::Error {
     anyhow!(r"invalid escape `\{start}`: expected \n, \t, \\, or \x and two hexadecimal digits")
 }
 
-/// Adds bytes to a JSON object: as text if they are UTF-8, else in hexadecimal as `NAME_hex`.
-pub fn put(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => object.insert(name.into(), text.into()),
-        Err(_) => object.insert(format!("{name}_hex"), hex(bytes).into()),
-    };
-}
-
-/// Like [`put`], for an object that is being serialized, which is much faster for a long list.
-///
-/// # Errors
-///
-/// The serializer has failed.
-pub fn serialize<M: SerializeMap>(
-    object: &mut M,
-    name: &str,
-    bytes: &[u8],
-) -> Result<(), M::Error> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => object.serialize_entry(name, text),
-        Err(_) => object.serialize_entry(&format!("{name}_hex"), &hex(bytes)),
+/// Returns a field of a JSON object: the text if the bytes are UTF-8, else `NAME_hex`.
+pub fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>) {
+    match str::from_utf8(bytes) {
+        Ok(text) => (name.into(), text.into()),
+        Err(_) => (format!("{name}_hex").into(), hex(bytes).into()),
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+/// Adds a [`field`] to an object.
+pub fn put(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
+    let (name, value) = field(name, bytes);
+    object.insert(name.into(), value.into());
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -14,6 +14,9 @@ pub fn excerpt(bytes: impl AsRef<[u8]>) -> String {
 
 /// The bytes as text, with unprintable ones as `\x00` to `\xff`.
 pub fn escape(bytes: &[u8]) -> String {
+    if bytes.iter().all(|byte| matches!(byte, b' '..=b'~') && *byte != b'\\') {
+        return String::from_utf8_lossy(bytes).into_owned();
+    }
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {

@@ -30,8 +30,9 @@ impl Serialize for Json {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self(item) = self;
         let mut object = serializer.serialize_map(None)?;
-        bytes::serialize(&mut object, "key", &item.key)?;
-        bytes::serialize(&mut object, "value", &item.value)?;
+        for (name, value) in [bytes::field("key", &item.key), bytes::field("value", &item.value)] {
+            object.serialize_entry(&name, &value)?;
+        }
         object.serialize_entry("create_revision", &item.create_revision)?;
         object.serialize_entry("mod_revision", &item.mod_revision)?;
         object.serialize_entry("version", &item.version)?;
