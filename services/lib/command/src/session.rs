@@ -275,13 +275,17 @@ impl Session {
         Output::Response(Response { text, value, json, stream: None })
     }
 
-    /// Sends the output of a process.
+    /// Sends the output of a process. In JSON, a chunk whose text differs from its bytes also has
+    /// these in `NAME_hex`.
     pub async fn write(&self, bytes: Vec<u8>, stream: OutputStream) {
         let shown = if self.frontend.form() == Some(Form::Text) { &[][..] } else { &bytes };
         let text = decode(&mut self.tails.lock().expect("not poisoned")[stream as usize], shown);
         let name = if stream == OutputStream::Stderr { "error" } else { "output" };
-        let json = serde_json::value::to_raw_value(&json!({ name: text }));
-        let json = json.expect("texts serialize to JSON");
+        let mut json = json!({ name: text });
+        if text.as_bytes() != shown {
+            json[format!("{name}_hex")] = crate::bytes::hex(shown).into();
+        }
+        let json = serde_json::value::to_raw_value(&json).expect("texts serialize to JSON");
         let response = Response { text, value: Some(bytes), json, stream: Some(stream) };
         self.send(Output::Response(response)).await;
     }

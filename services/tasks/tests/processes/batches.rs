@@ -82,4 +82,8 @@ async fn task_gets_any_bytes_as_input_and_starts_at_home() {
     let bytes = home.path().join("bytes");
     std::fs::write(&bytes, b"\xff\0a").unwrap();
     cluster.shell().succeed(&format!("run --input {} -- cmp - bytes", bytes.display())).await;
+    let binary = cluster.shell().succeed("run -- cat bytes").await.json;
+    assert_eq!(binary, [serde_json::json!({ "output": "\u{fffd}\0a", "output_hex": "ff0061" })]);
+    let text = cluster.shell().succeed("run -- printf é").await.json;
+    assert_eq!(text, [serde_json::json!({ "output": "é" })]);
 }
