@@ -9,6 +9,7 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use chassis::client::AnyNode;
+use chassis::server::UserCheck;
 use fault_test::{
     Client, Failure, FaultKind, InKubernetes, NemesisConfig, Timing, Workload, parse_views,
 };
@@ -182,6 +183,7 @@ async fn give_numbers(mut client: Client) -> Result<(), Failure> {
     let registry = registry(&client)?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let id = format!("test-{}", client.run());
+    let users = UserCheck::new(listener.local_addr()?, false);
     let address = listener.local_addr()?.to_string();
     let role = "source".to_owned();
     let member = Member { id, role, address, ttl_ms: SOURCE_TTL_MS, ..Member::default() };
@@ -189,7 +191,11 @@ async fn give_numbers(mut client: Client) -> Result<(), Failure> {
     let mut number = u64::from_str_radix(client.run(), 16)? % 1_000_000 * 10_000_000 + 1_000;
     let giving = async {
         while let Some(accepted) = client.wait_for(listener.accept()).await {
-            let mut stream = accepted?.0.into_std()?;
+            let (stream, _) = accepted?;
+            if !users.admits(&stream) {
+                continue;
+            }
+            let mut stream = stream.into_std()?;
             // A master that has given up waiting takes no number.
             if stream.peek(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
                 number += 1;
