@@ -8,7 +8,7 @@ import pathlib
 import pytest
 
 from support import cli, console, manifests
-from support.kubernetes import OWN_PODS, Namespace, client_image
+from support.kubernetes import OWN_PODS, Namespace, load_programs
 from support.load import Background
 from support.wait import wait_until
 
@@ -196,7 +196,8 @@ def query_a_volume(client: Client) -> None:
     claim["metadata"] = {"name": "overlay-data"}
     namespace.kubectl("create", "--filename=-", stdin=json.dumps(claim))
     fill = "for it in C D F; do mkdir -p data/$it operations; echo PM2.5 >data/$it/a; done"
-    namespace.start_pod("filler", client_image(), f"{fill}; sleep infinity", {}, "overlay-data")
+    image = load_programs("filler", pathlib.Path("/bin/mkdir"))
+    namespace.start_pod("filler", image, f"{fill}; sleep infinity", {}, "overlay-data")
     namespace.apply("overlay", "tls", "overlay-data")
     found = wait_until("the workers have files", lambda: client.run("query search PM2"), 1)
     assert sorted(found.split()) == ["C/a:PM2.5", "D/a:PM2.5", "F/a:PM2.5"]
