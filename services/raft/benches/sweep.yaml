@@ -21,6 +21,16 @@ functions: |
       assert b"succeeded" in store.getresponse().read()
   END
   }
+  renew() {
+    python3 - "$1" "$((N / 10))" <<'END'
+  import http.client, sys
+  store = http.client.HTTPConnection(sys.argv[1])
+  calls = [("grant", '{"ID": 1, "TTL": 600}')] + [("keepalive", '{"ID": 1}')] * int(sys.argv[2])
+  for name, body in calls:
+      store.request("POST", f"/v3/lease/{name}", body)
+      assert b'"TTL"' in store.getresponse().read()
+  END
+  }
 jobs:
   - transactions over REST: fill $ours
     baseline: fill $BASELINE
@@ -47,6 +57,8 @@ jobs:
     baseline: etcd_ lock name true
   - grant a lease: ensemble raft lease grant 60
     baseline: etcd_ lease grant 60
+  - durable lease renewals (one per ten keys): renew $ours
+    baseline: renew $BASELINE
   - status: ensemble raft status
     baseline: etcd_ endpoint status
   - back up: ensemble raft backup ours.db
