@@ -31,9 +31,11 @@ BLOCKS = markdown.blocks(TEXT)
 FILES = [
     "README.md",
     "LICENSE",
+    "docs/running.md",
     "compose.yaml",
     "scripts/start_macos.sh",
     "scripts/stop_all.sh",
+    "services/overlay/operations/readings",
     *(path.relative_to(ROOT) for path in ROOT.glob("services/*/*.json")),
     *(path.relative_to(ROOT) for path in ROOT.glob("services/*/compose.yaml")),
     *(path.relative_to(ROOT) for path in ROOT.glob("docker/*.yaml")),
