@@ -35,7 +35,7 @@ FILES = [
     "compose.yaml",
     "scripts/start_macos.sh",
     "scripts/stop_all.sh",
-    "services/overlay/operations/readings",
+    *(path.relative_to(ROOT) for path in ROOT.glob("services/*/operations/*")),
     *(path.relative_to(ROOT) for path in ROOT.glob("services/*/*.json")),
     *(path.relative_to(ROOT) for path in ROOT.glob("services/*/compose.yaml")),
     *(path.relative_to(ROOT) for path in ROOT.glob("docker/*.yaml")),
