@@ -60,7 +60,7 @@ impl Cursor<'_> {
     fn is_at_comment(&self) -> bool {
         let Some(rest) = self.rest.strip_prefix('#') else { return self.rest.starts_with(';') };
         let is_in_tag = |next: char| next.is_alphanumeric() || "./-_".contains(next);
-        let after_tag = rest.trim_start_matches(is_in_tag).trim_start_matches(' ');
+        let after_tag = rest.trim_start_matches(is_in_tag).trim_start_matches([' ', '\t', ',']);
         let is_tag = rest.starts_with(char::is_alphabetic) && after_tag.starts_with('{');
         !is_tag && !rest.starts_with('_')
     }

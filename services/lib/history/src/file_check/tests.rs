@@ -36,6 +36,7 @@ fn all_formats_give_the_same_operations() {
         (format!("[\n{json},\n{{\"process\":\"nemesis\"}}]"), 2),
         (format!("# A comment.\n#{json}\n#note\n{json}\n#"), 4),
         (format!("#Op {edn}"), 1),
+        (format!("#Op,\t{edn}"), 1),
         (format!("; A comment.\n({edn} ; Another one.\n)"), 2),
         (format!("[{{:process :nemesis\n:value {{[1] #{{2.5}}}}}}\n#jepsen.history.Op{edn}]"), 3),
         (":nemesis :info :start a b\nINFO  jepsen.util - 0\t:invoke\t:cas\t[1 :a]".to_owned(), 2),
