@@ -8,6 +8,10 @@
 //! So a large payload travels in pieces, and its request follows the last one. The receiver
 //! acknowledges each piece, and `window.rs` keeps so few of them in flight that any other message
 //! soon gets through. A lost piece is not sent again: like a lost request, it ends in a timeout.
+//!
+//! A gRPC stream of its own, as for a query, is no substitute. HTTP/2 protects only the receiver,
+//! so the payload fills a router's buffer, where small requests wait for seconds. Streams also
+//! share a link evenly, so in a burst all of them run out of time together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
