@@ -452,12 +452,9 @@ fn run(seed: u64) -> State {
         move |me, records, seed| {
             let config = Config {
                 replicas: copies,
-                stabilize_interval: ROUND,
-                rpc_timeout: ROUND,
-                max_timeouts: 2,
                 preload_bytes,
                 create_after: contacts.is_empty().then_some(Duration::ZERO),
-                ..Config::new(peer(me), BITS)
+                ..timing(peer(me), seed)
             };
             // Only the first node has no contacts, so there is one ring.
             let contacts = std::mem::replace(&mut contacts, all.clone());
@@ -491,10 +488,37 @@ fn run(seed: u64) -> State {
             }
             3..6 => ring.partition([node, *nodes.choose(&mut random).expect("there are nodes")]),
             6..10 => ring.heal_all_links(),
+            10 => outlast_lease(&mut ring, node),
             _ => ring.request(node, request(number, &mut random)),
         }
     }
     replay.lock().expect("not poisoned").state.clone()
+}
+
+/// A third of the nodes are patient. When one is cut off, it serves until its long lease ends,
+/// while the others are already waiting to take over. Only the margin for drift keeps them apart.
+fn timing(me: Peer, seed: u64) -> Config {
+    let (rpc_timeout, max_timeouts) = if seed.is_multiple_of(3) { (4, 4) } else { (1, 2) };
+    Config {
+        stabilize_interval: ROUND,
+        rpc_timeout: rpc_timeout * ROUND,
+        max_timeouts,
+        ..Config::new(me, BITS)
+    }
+}
+
+/// Cuts a node off without a hint, and makes it take steps, so that the moment when it stops
+/// serving is checked too.
+fn outlast_lease(ring: &mut Simulator<Traced>, node: NodeId) {
+    ring.heal_all_links();
+    ring.run_until(ring.now() + 5 * ROUND, |_, _| ());
+    ring.set_fault_profile(FaultProfile { hint: 0.0, ..unreliable_network() });
+    ring.partition([node]);
+    for _ in 0..200 {
+        ring.run_until(ring.now() + ROUND / 20, |_, _| ());
+        ring.request(node, chord_store::Request::Cancel(RequestId(u64::MAX)));
+    }
+    ring.set_fault_profile(unreliable_network());
 }
 
 fn unreliable_network() -> FaultProfile {
