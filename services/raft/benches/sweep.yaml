@@ -10,6 +10,9 @@ functions: |
   ours=$ENSEMBLE_RAFT_1_ADDRESS
   etcd_() { ETCDCTL_ENDPOINTS=$BASELINE etcdctl "$@"; }
   range() { post "$1/v3/kv/range" "{\"key\":\"AA==\",\"range_end\":\"AA==\"$2}"; }
+  past() {
+    post "$1/v3/kv/range?[1-100]" '{"key":"AA==","range_end":"AA==","revision":2,"limit":10}'
+  }
   fill() {
     python3 - "$1" "$N" <<'END'
   import base64, http.client, json, sys
@@ -50,6 +53,8 @@ jobs:
     baseline: range $BASELINE
   - count over REST: range $ours ',"count_only":true'
     baseline: range $BASELINE ',"count_only":true'
+  - ten keys at an old revision, 100 times: past $ours
+    baseline: past $BASELINE
   - list in the page: page raft list
   - watch the history: ensemble raft watch --after 1 --count $N
   - puts in the shell: each $((N / 100)) 'put s& v' | ensemble raft shell
