@@ -183,8 +183,8 @@ impl Span {
             json!({ "at": at, "name": event.name })
         };
         Some(Self {
-            span_id: hexadecimal(&span.span_id),
-            parent_id: parent.iter().any(|byte| *byte != 0).then(|| hexadecimal(parent)),
+            span_id: hex::encode(&span.span_id),
+            parent_id: parent.iter().any(|byte| *byte != 0).then(|| hex::encode(parent)),
             kind: kind(span.kind()),
             service: service.unwrap_or_else(|| "unknown_service".into()),
             node: node.or(instance),
@@ -226,10 +226,6 @@ fn error(span: &otlp::Span) -> Option<String> {
 /// Truncates to microseconds, because a float has no more digits for current times.
 fn milliseconds_since_1970(nanoseconds: u64) -> f64 {
     (nanoseconds / 1_000) as f64 / 1e3
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns the attribute with this key, if it is a number or a string that is not empty.

@@ -57,7 +57,7 @@ fn invalid_escape(after: &str) -> anyhow::Error {
 pub fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>) {
     match str::from_utf8(bytes) {
         Ok(text) => (name.into(), text.into()),
-        Err(_) => (format!("{name}_hex").into(), hex(bytes).into()),
+        Err(_) => (format!("{name}_hex").into(), hex::encode(bytes).into()),
     }
 }
 
@@ -65,10 +65,6 @@ pub fn field<'a>(name: &'a str, bytes: &'a [u8]) -> (Cow<'a, str>, Cow<'a, str>)
 pub fn put(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     let (name, value) = field(name, bytes);
     object.insert(name.into(), value.into());
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

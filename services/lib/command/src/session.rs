@@ -283,7 +283,7 @@ impl Session {
         let name = if stream == OutputStream::Stderr { "error" } else { "output" };
         let mut json = json!({ name: text });
         if text.as_bytes() != shown {
-            json[format!("{name}_hex")] = crate::bytes::hex(shown).into();
+            json[format!("{name}_hex")] = hex::encode(shown).into();
         }
         let json = serde_json::value::to_raw_value(&json).expect("texts serialize to JSON");
         let response = Response { text, value: Some(bytes), json, stream: Some(stream) };

@@ -121,8 +121,8 @@ pub fn children_named<'a>(
 /// Returns an imaginary caller's sampled span, with its trace id and span id. Each nonzero number
 /// gives a different trace. The span has a `tracestate`, which [`hops`] expects on both sides.
 pub fn caller(number: u8) -> (chassis::telemetry::Span, String, String) {
-    let trace = hexadecimal(&[number; 16]);
-    let id = hexadecimal(&[number; 8]);
+    let trace = hex::encode([number; 16]);
+    let id = hex::encode([number; 8]);
     (chassis::telemetry::Span::from_text(&format!("00-{trace}-{id}-01\ttest={id}")), trace, id)
 }
 
@@ -141,10 +141,6 @@ pub fn hops(spans: &[ReceivedSpan], name: &str) -> Vec<(String, String)> {
     }
     hops.sort();
     hops
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn texts(attributes: &[KeyValue]) -> BTreeMap<String, String> {
@@ -169,9 +165,9 @@ fn received(span: &Span, service: &str, headers: &BTreeMap<String, String>) -> R
     let status = span.status.clone().unwrap_or_default();
     let failed = status.code == StatusCode::Error as i32;
     ReceivedSpan {
-        trace: hexadecimal(&span.trace_id),
-        id: hexadecimal(&span.span_id),
-        parent: hexadecimal(&span.parent_span_id),
+        trace: hex::encode(&span.trace_id),
+        id: hex::encode(&span.span_id),
+        parent: hex::encode(&span.parent_span_id),
         state: span.trace_state.clone(),
         name: span.name.clone(),
         kind: span.kind(),

@@ -174,7 +174,7 @@ pub(crate) fn response(
         }
         Operation::Digest => {
             if let Some(digest) = work::digest(total, &report.subtrees) {
-                response.result = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+                response.result = hex::encode(digest);
                 response.digest = digest.to_vec().into();
             }
         }

@@ -17,5 +17,5 @@ pub fn secret() -> String {
     let mut bits = [0; 16];
     let source = rustls::crypto::ring::default_provider().secure_random;
     source.fill(&mut bits).expect("the operating system has randomness");
-    bits.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bits)
 }

@@ -20,8 +20,7 @@ fn hash_samples(directory: &Path, lines: &mut BTreeSet<String>) {
             hash_samples(&path, lines);
         } else if name.contains("/tests/samples/") {
             let hash = digest(&SHA256, &fs::read(&path).expect("readable"));
-            let digits: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-            lines.insert(format!("{digits}  {name}"));
+            lines.insert(format!("{}  {name}", hex::encode(hash)));
         }
     }
 }

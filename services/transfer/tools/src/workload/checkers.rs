@@ -36,7 +36,7 @@ pub(super) struct Input<'a> {
 
 /// Returns a short hash of a file's content. It is not the hash that the protocol uses.
 pub(super) fn hash(content: &[u8]) -> String {
-    digest(&SHA256, content).as_ref()[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest(&SHA256, content).as_ref()[..6])
 }
 
 pub(super) fn check(history: &History) -> Vec<CheckResult> {
