@@ -65,7 +65,10 @@ impl Store {
         };
         // The keys that have changed since the revision, as they were then.
         let mut undone = BTreeMap::new();
-        if 0 < range.revision {
+        let is_unchanged = |item: &Item| item.mod_revision <= range.revision;
+        if 0 < range.revision
+            && !(range.keys.end.is_empty() && self.get(&range.keys.start).is_some_and(is_unchanged))
+        {
             let later = self.history.from(range.revision + 1);
             for event in later.filter(|event| range.keys.contains(&event.key)) {
                 undone.entry(&event.key).or_insert(event.previous.as_ref());
