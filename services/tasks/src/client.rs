@@ -19,7 +19,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::schedule::{Run, Schedule};
-use crate::task::{Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker};
+use crate::task::{Action, Chunk, Details, Event, Filter, SPEC_LIMIT, Spec, Task, Worker};
 
 /// The maximum size of a message: a page of large tasks.
 const MESSAGE_LIMIT: usize = 64 * SPEC_LIMIT;
@@ -163,16 +163,31 @@ impl Client {
 
     /// Cancels tasks, and returns how many were canceled.
     pub async fn cancel(&self, filter: Filter) -> Result<u64, CallError> {
-        let client = self.for_long_call();
-        let filter = Some(wire::write_filter(filter));
-        Ok(call!(client.cancel(pb::CancelRequest { filter }))?.count)
+        Ok(self.change(Action::Cancel, filter, None).await?.0)
     }
 
     /// Requeues finished tasks, and returns how many were requeued.
     pub async fn retry(&self, filter: Filter) -> Result<u64, CallError> {
+        Ok(self.change(Action::Retry, filter, None).await?.0)
+    }
+
+    /// Cancels or retries all tasks that match, or only a page of them if `after` is set. The first
+    /// page comes after 0. Returns how many were changed, and the `after` of the next page.
+    pub async fn change(
+        &self,
+        action: Action,
+        filter: Filter,
+        after: Option<i64>,
+    ) -> Result<(u64, Option<i64>), CallError> {
         let client = self.for_long_call();
         let filter = Some(wire::write_filter(filter));
-        Ok(call!(client.retry(pb::RetryRequest { filter }))?.count)
+        if action == Action::Cancel {
+            let page = call!(client.cancel(pb::CancelRequest { filter, after }))?;
+            Ok((page.count, page.next))
+        } else {
+            let page = call!(client.retry(pb::RetryRequest { filter, after }))?;
+            Ok((page.count, page.next))
+        }
     }
 
     /// Returns the workers, sorted by name.

@@ -46,7 +46,6 @@ use sqlx::any::{AnyArguments, AnyRow};
 use sqlx::{Any, AnyConnection, FromRow, Row as _};
 
 pub(crate) use self::attempts::{Heartbeat, Reconciliation};
-pub(crate) use self::cancel::Action;
 #[cfg(test)]
 pub(crate) use self::filter::IDS_LIMIT;
 pub(crate) use self::reader::{Counts, Reader, ScheduleStatistics, no_schedule};

@@ -29,9 +29,9 @@ use crate::access::{Access, Denial, Right};
 use crate::client::wire;
 use crate::master::Master;
 use crate::network;
-use crate::queue::{Action, Error};
+use crate::queue::Error;
 use crate::schedule::Schedule;
-use crate::task::{Event, Filter, SPEC_LIMIT};
+use crate::task::{Action, Event, Filter, SPEC_LIMIT};
 
 /// The maximum size of a message.
 const MESSAGE_LIMIT: usize = 4 * SPEC_LIMIT;
@@ -134,8 +134,14 @@ impl Service {
 
 impl Master {
     /// Cancels or retries every task that matches a filter, over as many transactions as it takes.
-    /// Returns how many tasks were changed.
-    pub(crate) async fn change_all(&self, filter: Filter, action: Action) -> Result<u64, Error> {
+    /// Returns how many tasks were changed. Given a `start`, it stops after the first transaction
+    /// that changes any, and also returns where to continue.
+    pub(crate) async fn change_all(
+        &self,
+        filter: Filter,
+        action: Action,
+        start: Option<i64>,
+    ) -> Result<(u64, Option<i64>), Error> {
         if filter == Filter::default() {
             // An empty filter selects everything, which is rarely intended.
             let reason = "specify ids, a state, labels, a worker, a schedule or a command";
@@ -144,8 +150,8 @@ impl Master {
         // All pages share one permit, because a request that has changed tasks can't be rejected.
         let permit = Arc::new(self.admit(filter.size())?);
         let mut total = 0;
-        let mut cursor = Some(0);
-        while let Some(after) = cursor {
+        let mut cursor = start.or(Some(0));
+        while let Some(after) = cursor.filter(|_| start.is_none() || total == 0) {
             let input = (action, filter.clone(), after, permit.clone());
             let page = self.change(input, |txn, (action, filter, after, _)| {
                 Box::pin(txn.change_page(*action, filter, *after))
@@ -154,7 +160,7 @@ impl Master {
             total += count;
             cursor = next;
         }
-        if total == 0 {
+        if total == 0 && start.unwrap_or(0) == 0 {
             // Fails for an unknown id.
             for id in filter.ids {
                 let task = self.reader().task(id).await?;
@@ -167,7 +173,7 @@ impl Master {
                 }
             }
         }
-        Ok(total)
+        Ok((total, cursor))
     }
 
     /// Returns the schedules. Callers who can't change them don't see their variables' values.
@@ -287,15 +293,17 @@ impl TaskService for Service {
     }
 
     async fn cancel(&self, request: Request<pb::CancelRequest>) -> RpcResult<pb::CancelResponse> {
-        let filter = wire::read_filter(change(request)?.filter)?;
-        let count = self.master.change_all(filter, Action::Cancel).await?;
-        Ok(Response::new(pb::CancelResponse { count }))
+        let pb::CancelRequest { filter, after } = change(request)?;
+        let filter = wire::read_filter(filter)?;
+        let (count, next) = self.master.change_all(filter, Action::Cancel, after).await?;
+        Ok(Response::new(pb::CancelResponse { count, next }))
     }
 
     async fn retry(&self, request: Request<pb::RetryRequest>) -> RpcResult<pb::RetryResponse> {
-        let filter = wire::read_filter(change(request)?.filter)?;
-        let count = self.master.change_all(filter, Action::Retry).await?;
-        Ok(Response::new(pb::RetryResponse { count }))
+        let pb::RetryRequest { filter, after } = change(request)?;
+        let filter = wire::read_filter(filter)?;
+        let (count, next) = self.master.change_all(filter, Action::Retry, after).await?;
+        Ok(Response::new(pb::RetryResponse { count, next }))
     }
 
     async fn list_workers(

@@ -458,6 +458,15 @@ pub struct Details {
     pub subtasks: Vec<Task>,
 }
 
+/// An action to apply to all tasks that match a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Cancels unfinished tasks.
+    Cancel,
+    /// Requeues finished tasks. Without ids in the filter, only those that did not succeed.
+    Retry,
+}
+
 /// Selects tasks that have all of these properties.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]

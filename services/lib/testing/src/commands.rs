@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use chassis::client::channel::Connector;
-use command::{Cache, Commands, Failure, Frontend, Node, Output, strip};
+use command::{Cache, Commands, Execution, Failure, Frontend, Node, Output, strip};
 use serde_json::Value;
 use tokio_stream::StreamExt as _;
 
@@ -124,12 +124,28 @@ impl Shell {
         self.run_words(&line.split_whitespace().collect::<Vec<_>>(), count).await
     }
 
-    /// Like [`Self::run_until`], for words that contain spaces.
-    pub async fn run_words(&self, words: &[&str], count: usize) -> CommandOutput {
+    fn start(&self, words: &[&str]) -> Execution {
         let definition = self.commands.definition().no_binary_name(true);
         let arguments = definition.try_get_matches_from(words);
         let arguments = arguments.unwrap_or_else(|error| panic!("{words:?}: {error}"));
-        let mut running = self.commands.start(&arguments, self.nodes.clone()).expect("arguments");
+        self.commands.start(&arguments, self.nodes.clone()).expect("arguments")
+    }
+
+    /// Presses Ctrl-C as soon as a command shows a status, and returns its next remark.
+    pub async fn interrupt(&self, line: &str) -> String {
+        let mut running = self.start(&line.split_whitespace().collect::<Vec<_>>());
+        while !matches!(running.next().await.expect("it shows a status"), Output::Status(_)) {}
+        assert!(running.interrupt(), "{line} doesn't handle Ctrl-C");
+        loop {
+            if let Output::Progress(text) = running.next().await.expect("it makes a remark") {
+                return text;
+            }
+        }
+    }
+
+    /// Like [`Self::run_until`], for words that contain spaces.
+    pub async fn run_words(&self, words: &[&str], count: usize) -> CommandOutput {
+        let mut running = self.start(words);
         let mut printed = CommandOutput::default();
         while printed.json.len() < count
             && let Some(output) = running.next().await

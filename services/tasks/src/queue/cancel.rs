@@ -13,15 +13,7 @@ use crate::database::state::{
     CANCELLED, FAILED, IS_FINISHED, IS_UNFINISHED, IS_UNSUCCESSFUL, LOST, RUN_UNFINISHED, RUNNING,
     SUCCEEDED, WAITING,
 };
-use crate::task::{Filter, State};
-
-/// An action to apply to all tasks that match a filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
-    Cancel,
-    /// Requeues finished tasks. Without ids in the filter, only those that did not succeed.
-    Retry,
-}
+use crate::task::{Action, Filter, State};
 
 /// The tasks that a retry may start.
 const MAY_START: &str = "(at_most_once = 0 OR attempt = 0)";

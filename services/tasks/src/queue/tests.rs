@@ -17,7 +17,7 @@ use super::*;
 use crate::database::Database;
 use crate::database::state::FAILED;
 use crate::task::{
-    AttemptResult, Chunk, Details, Filter, Report, ReportKind, SPEC_LIMIT, State, now_ms,
+    Action, AttemptResult, Chunk, Details, Filter, Report, ReportKind, SPEC_LIMIT, State, now_ms,
 };
 
 /// The variable with the URL of a PostgreSQL server.

@@ -16,10 +16,10 @@ use tokio_stream::StreamExt as _;
 use super::body::{Shape, parse, parse_as};
 use super::problem::Problem;
 use super::{Api, json_response};
-use crate::queue::{Action, Error};
+use crate::queue::Error;
+use crate::task::{Action, Event, Filter, Labels, Spec, State as TaskState};
 #[cfg(test)]
 use crate::task::{Details, Task, Worker};
-use crate::task::{Event, Filter, Labels, Spec, State as TaskState};
 
 pub(super) type HandlerResult = Result<Response, Problem>;
 
@@ -225,7 +225,7 @@ fn sse_event(event: Result<Event, Error>, tails: &mut [Vec<u8>; 2]) -> SseEvent 
 }
 
 async fn change_all(api: &Api, filter: Filter, action: Action) -> HandlerResult {
-    let count = api.master.change_all(filter, action).await?;
+    let (count, _) = api.master.change_all(filter, action, None).await?;
     Ok(json_response(&Changed { count }))
 }
 

@@ -76,6 +76,34 @@ async fn batch_is_stored_whole_or_not_at_all_and_is_paged_by_its_label() {
 }
 
 #[tokio::test]
+async fn interrupted_bulk_command_says_how_far_it_got_and_can_be_finished() {
+    let cluster = JobRunner::start(0, &[]);
+    let shell = cluster.shell();
+    for _ in 0..2 {
+        cluster.client().submit_batch(vec![shell_command("true"); 1_000]).await.unwrap();
+    }
+    let number = |text: &str| text.split(' ').find_map(|word| word.parse::<u64>().ok()).unwrap();
+    for (line, what) in
+        [("cancel --command true", "cancelled"), ("retry --command true", "requeued")]
+    {
+        let remark = shell.interrupt(line).await;
+        assert!(remark.contains(what) && 0 < number(&remark), "{remark}");
+        let rest = number(&shell.succeed(line).await.text);
+        assert!(0 < rest && number(&remark) + rest <= 2_000, "{remark}, and then {rest}");
+        assert_eq!(shell.succeed(line).await.text, format!("0 {what}\n"));
+    }
+    assert_eq!(shell.succeed("cancel --command true").await.text, "2000 cancelled\n");
+
+    let path = cluster.directory().join("crontab");
+    let jobs: String = (0..400).map(|job| format!("0 3 1 1 * echo {job}\n")).collect();
+    std::fs::write(&path, jobs).unwrap();
+    let line = format!("schedule import --time-zone UTC {}", path.display());
+    let remark = shell.interrupt(&line).await;
+    assert!(remark.contains(" of 400 changes"), "{remark}");
+    assert!(number(&remark) <= cluster.client().schedules().await.unwrap().len() as u64);
+}
+
+#[tokio::test]
 async fn task_gets_any_bytes_as_input_and_starts_at_home() {
     let home = tempfile::tempdir().unwrap();
     let cluster = JobRunner::start(1, &[("HOME", home.path().to_str().unwrap())]);

@@ -1,5 +1,6 @@
 //! The `ensemble tasks …` commands, which the terminal, the shell and the console share.
 
+mod bulk;
 pub(crate) mod crontab;
 mod item;
 mod map;
@@ -17,7 +18,7 @@ use command::{Check, Commands, Failure, Run, Session, Usage};
 use serde_json::json;
 use tasks::WorkerView;
 use tasks::client::Client;
-use tasks::task::State;
+use tasks::task::{Action, State};
 use tokio::time::{Instant, sleep};
 
 use self::options::{FilterOptions, SpecOptions};
@@ -151,12 +152,10 @@ impl Run for Tasks {
                 }
             }
             Self::Cancel(filter) => {
-                let count = client.cancel(filter.read()?).await?;
-                session.respond(format!("{count} cancelled"), json!({ "count": count })).await;
+                bulk::run(&client, Action::Cancel, filter.read()?, session).await?
             }
             Self::Retry(filter) => {
-                let count = client.retry(filter.read()?).await?;
-                session.respond(format!("{count} requeued"), json!({ "count": count })).await;
+                bulk::run(&client, Action::Retry, filter.read()?, session).await?
             }
             Self::Schedule(schedule) => schedules::run(schedule, &client, session).await?,
             Self::Workers => {

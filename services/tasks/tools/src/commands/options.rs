@@ -168,7 +168,7 @@ fn has_local_workers(session: &Session) -> bool {
 /// The options that select tasks.
 #[derive(Debug, clap::Args)]
 pub(super) struct FilterOptions {
-    /// The ids of the tasks
+    /// The ids of up to 1,000 tasks
     ids: Vec<i64>,
     /// Only tasks in this state
     #[arg(long, value_enum)]

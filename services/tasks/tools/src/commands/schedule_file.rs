@@ -13,6 +13,8 @@ use tasks::schedule::Schedule;
 use tasks::task::{HIDDEN, now_ms};
 use tokio::task::JoinSet;
 
+use super::bulk::Tally;
+
 /// How many schedules are changed at once.
 const CHANGES_IN_FLIGHT: usize = 128;
 
@@ -190,16 +192,24 @@ pub(super) async fn make_all(
     if dry_run || changes.is_empty() {
         return Ok(());
     }
+    let tally = Tally::new(session, format!("of {} changes", changes.len()));
     // Removals come last, so that a failure cannot lose a schedule that was only renamed.
     let (removals, updates) =
         changes.into_iter().partition(|change| matches!(change, Change::Remove(_)));
-    make_concurrently(updates, client).await?;
-    make_concurrently(removals, client).await?;
+    let work = async {
+        make_concurrently(updates, client, &tally).await?;
+        make_concurrently(removals, client, &tally).await
+    };
+    tally.watch(work).await?;
     session.progress("all changes were made").await;
     Ok(())
 }
 
-async fn make_concurrently(changes: Vec<Change>, client: &Client) -> anyhow::Result<()> {
+async fn make_concurrently(
+    changes: Vec<Change>,
+    client: &Client,
+    tally: &Tally<'_>,
+) -> Result<(), Failure> {
     let mut changes = changes.into_iter();
     let mut in_flight = JoinSet::new();
     loop {
@@ -208,7 +218,8 @@ async fn make_concurrently(changes: Vec<Change>, client: &Client) -> anyhow::Res
         }
         let Some(made) = in_flight.join_next().await else { break };
         let made = made.context("a change was interrupted")?;
-        made.context("not all changes were made; run this command again")?;
+        made.context("not all changes were made")?;
+        tally.add(1).await;
     }
     Ok(())
 }
