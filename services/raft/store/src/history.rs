@@ -1,10 +1,11 @@
 //! The events since the last compaction, for watches and for reads of earlier revisions.
 
+use std::iter;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::pages::Pages;
-use crate::{Event, Revision};
+use crate::{Event, Item, Key, KeyRange, Revision};
 
 /// A fixed overhead per event, because all members must compact at the same revision.
 const EVENT_BYTES: usize = 160;
@@ -15,6 +16,8 @@ pub(crate) type EventKey = (Revision, u32);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct History {
     pub(crate) events: Pages<EventKey, Arc<Event>>,
+    /// The events that have overwritten or deleted an item, by key and revision.
+    replaced: Pages<(Key, Revision), Arc<Event>>,
     bytes: u64,
     /// The part of `bytes` that belongs to the oldest revision.
     oldest_bytes: u64,
@@ -24,6 +27,12 @@ pub(crate) struct History {
 fn event_bytes(event: &Event) -> u64 {
     let previous = event.previous.as_ref().map_or(0, |item| item.value.len());
     (EVENT_BYTES + event.key.len() + previous) as u64
+}
+
+/// An item that was written and replaced within one revision can never be read.
+fn replaced_key(event: &Event) -> Option<(Key, Revision)> {
+    let was_readable = event.previous.as_ref()?.mod_revision < event.revision;
+    was_readable.then(|| (event.key.clone(), event.revision))
 }
 
 impl History {
@@ -46,6 +55,9 @@ impl History {
         if self.from(0).next().is_none_or(|oldest| oldest.revision == event.revision) {
             self.oldest_bytes = self.bytes;
         }
+        if let Some(key) = replaced_key(&event) {
+            self.replaced.insert(key, event.clone());
+        }
         self.events.insert((event.revision, number), event);
     }
 
@@ -58,16 +70,45 @@ impl History {
         self.events.count(Bound::Excluded(&(revision, u32::MAX)), Bound::Unbounded)
     }
 
-    pub(crate) fn remove_before(&mut self, revision: Revision) {
-        self.bytes -= self.bytes_before(revision);
-        self.events.remove_before(&(revision, 0));
-        let oldest = self.from(0).next().map_or(0, |event| event.revision);
-        self.oldest_bytes = self.bytes_before(oldest + 1);
+    /// The items of a range at this revision that have since been overwritten or deleted.
+    pub(crate) fn replaced_since<'a>(
+        &'a self,
+        revision: Revision,
+        keys: &'a KeyRange,
+    ) -> impl Iterator<Item = (&'a Key, &'a Item)> {
+        let next = |key: &Key, revision| {
+            self.replaced.range(Bound::Excluded(&(key.clone(), revision))).next().map(|(_, it)| it)
+        };
+        iter::successors(next(&keys.start, 0), move |event| next(&event.key, Revision::MAX))
+            .take_while(|event| keys.contains(&event.key))
+            .filter_map(move |first| {
+                let event = next(&first.key, revision).filter(|event| event.key == first.key)?;
+                let item = event.previous.as_ref().filter(|item| item.mod_revision <= revision)?;
+                Some((&event.key, item))
+            })
     }
 
-    fn bytes_before(&self, revision: Revision) -> u64 {
-        let earlier = self.from(0).take_while(|event| event.revision < revision);
-        earlier.map(|event| event_bytes(event)).sum()
+    /// How often the keys of a range have been overwritten or deleted.
+    pub(crate) fn count_replaced(&self, keys: &KeyRange) -> usize {
+        let end = match keys.end_bound() {
+            Bound::Included(key) => Bound::Included((key.clone(), Revision::MAX)),
+            end => end.map(|key| (key.clone(), 0)),
+        };
+        self.replaced.count(Bound::Included(&(keys.start.clone(), 0)), end.as_ref())
+    }
+
+    pub(crate) fn remove_before(&mut self, revision: Revision) {
+        let events = self.events.range(Bound::Unbounded).map(|(_, event)| event);
+        for event in events.take_while(|event| event.revision < revision) {
+            self.bytes -= event_bytes(event);
+            if let Some(key) = replaced_key(event) {
+                self.replaced.remove(&key);
+            }
+        }
+        self.events.remove_before(&(revision, 0));
+        let oldest = self.from(0).next().map_or(0, |event| event.revision);
+        let events = self.from(0).take_while(|event| event.revision == oldest);
+        self.oldest_bytes = events.map(|event| event_bytes(event)).sum();
     }
 
     /// The earliest revision from which the events fit in `limit` bytes, or else the last revision.

@@ -1,5 +1,5 @@
 //! Reads ranges of keys. The store keeps only the latest item for each key, so it reads an earlier
-//! revision by undoing the events since then.
+//! revision by undoing the changes since then.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -37,14 +37,12 @@ impl Store {
     pub(crate) fn cost(&self, operation: &Operation) -> usize {
         match operation {
             Operation::Range(range) => {
-                let later =
-                    if 0 < range.revision { self.history.count_after(range.revision) } else { 0 };
-                later
-                    + if range.keys.end.is_empty() {
-                        1
-                    } else {
-                        range.visited(self.count(&range.keys))
-                    }
+                let count = if range.keys.end.is_empty() { 1 } else { self.count(&range.keys) };
+                let undone = match self.events_after(range.revision) {
+                    events if events <= count => events,
+                    _ => count + self.history.count_replaced(&range.keys),
+                };
+                undone + range.visited(count)
             }
             Operation::Put(_) | Operation::Delete(_) => 0,
             Operation::Transaction(transaction) => {
@@ -55,6 +53,33 @@ impl Store {
         }
     }
 
+    fn events_after(&self, revision: Revision) -> usize {
+        if 0 < revision { self.history.count_after(revision) } else { 0 }
+    }
+
+    /// The keys that have changed since the range's revision, as they were then. It goes through
+    /// the later events or the range's `count` keys, whichever are fewer.
+    fn undo<'a>(&'a self, range: &'a Range, count: usize) -> BTreeMap<&'a Key, Option<&'a Item>> {
+        let Range { keys, revision, .. } = range;
+        let mut undone = BTreeMap::new();
+        match self.events_after(*revision) {
+            0 => (),
+            events if events <= count => {
+                let later = self.history.from(revision + 1);
+                for event in later.filter(|event| keys.contains(&event.key)) {
+                    undone.entry(&event.key).or_insert(event.previous.as_ref());
+                }
+            }
+            _ => {
+                let newer = self.current(keys).filter(|(_, item)| *revision < item.mod_revision);
+                undone.extend(newer.map(|(key, _)| (key, None)));
+                let replaced = self.history.replaced_since(*revision, keys);
+                undone.extend(replaced.map(|(key, item)| (key, Some(item))));
+            }
+        }
+        undone
+    }
+
     /// Reads at a revision that [`Self::check_revision`] accepts.
     pub(crate) fn range(&self, range: &Range) -> RangeOutput {
         // Counting takes two searches, and a single key needs only one.
@@ -63,19 +88,9 @@ impl Store {
         } else {
             self.count(&range.keys)
         };
-        // The keys that have changed since the revision, as they were then.
-        let mut undone = BTreeMap::new();
-        let is_unchanged = |item: &Item| item.mod_revision <= range.revision;
-        if 0 < range.revision
-            && !(range.keys.end.is_empty() && self.get(&range.keys.start).is_some_and(is_unchanged))
-        {
-            let later = self.history.from(range.revision + 1);
-            for event in later.filter(|event| range.keys.contains(&event.key)) {
-                undone.entry(&event.key).or_insert(event.previous.as_ref());
-            }
-            count += undone.values().flatten().count();
-            count -= undone.keys().filter(|key| self.get(key).is_some()).count();
-        }
+        let undone = self.undo(range, count);
+        count += undone.values().flatten().count();
+        count -= undone.keys().filter(|key| self.get(key).is_some()).count();
         let unchanged = self.current(&range.keys).filter(|(key, _)| !undone.contains_key(key));
         let earlier = undone.iter().filter_map(|(key, item)| Some((*key, (*item)?)));
         let items = merge(unchanged, earlier).take(range.visited(count)).filter(|(_, item)| {

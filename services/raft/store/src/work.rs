@@ -6,7 +6,7 @@ use raft_protocol::Time;
 use crate::{Action, Command, HISTORY_DIVISOR, Operation, RestoreStep, Store};
 
 /// Dropping an event is about this many times faster than deleting a key.
-const EVENTS_PER_KEY: usize = 4;
+const EVENTS_PER_KEY: usize = 2;
 
 impl Store {
     pub(crate) fn estimate_work(&self, time: Time, command: Option<&Command>) -> usize {

@@ -125,6 +125,9 @@ fn expensive_read_returns_a_copy_that_later_writes_leave_alone() {
     let page = Range { keys: all_keys(), limit: 500, ..Range::default() };
     assert!(matches!(read(page.clone()), Ok(Output::Range(_))));
     assert!(matches!(read(Range { revision: 1, ..page.clone() }), Ok(Output::Copy(_))));
+    let keys = KeyRange { start: "990".into(), end: "999".into() };
+    let few = read(Range { keys, revision: 1, ..page.clone() });
+    assert!(matches!(few, Ok(Output::Range(_))), "changes of other keys cost nothing");
     let Ok(Output::Copy(copy)) = read(Range { limit: 0, ..page }) else { panic!("it is no copy") };
     fixture.run(Operation::delete("0"));
     assert_eq!(pairs(&copy.read(&all_at(0)).outcome.unwrap()).len(), QUERY_COST_LIMIT + 1);
