@@ -26,6 +26,8 @@ use crate::watch::{parse, view};
 
 /// The exit code that shells use for a program that cannot be started.
 const NOT_STARTED: u8 = 127;
+/// How long later commands reuse a reported address. It is short, because a port can move.
+const ADDRESS_LIFETIME: Duration = Duration::from_millis(100);
 
 /// The highest limit that a command may set for a file argument, in bytes.
 pub const FILE_LIMIT: usize = 64 << 20;
@@ -166,9 +168,16 @@ pub enum Form {
     Json,
 }
 
-/// Clients that outlive a command, so that the next one finds an open connection.
+/// What outlives a command, so that the next one finds an open connection.
 #[derive(Debug, Default)]
-pub struct Cache(Mutex<HashMap<TypeId, CachedClient>>);
+pub struct Cache {
+    clients: Mutex<HashMap<TypeId, CachedClient>>,
+    /// The last result of [`Session::other_address`].
+    address: Mutex<Option<CachedAddress>>,
+}
+
+/// The nodes and the field that were asked, when that was, and the address.
+type CachedAddress = ((Vec<Node>, String), Instant, String);
 
 /// The addresses for which a client was made, and the client.
 type CachedClient = (Vec<String>, Box<dyn Any + Send>);
@@ -363,7 +372,17 @@ impl Session {
         if let Some(address) = self.endpoint()? {
             return Ok(address);
         }
-        self.reported_address(role, field).await
+        let cache = || self.frontend.cache().address.lock().expect("the lock is not poisoned");
+        let question = (self.nodes(role), field.to_owned());
+        if let Some((asked, at, address)) = &*cache()
+            && *asked == question
+            && at.elapsed() < ADDRESS_LIFETIME
+        {
+            return Ok(address.clone());
+        }
+        let address = self.reported_address(role, field).await?;
+        *cache() = Some((question, Instant::now(), address.clone()));
+        Ok(address)
     }
 
     /// Like [`Self::other_address`], for a command whose `--endpoints` are side ports.
@@ -472,7 +491,7 @@ impl Session {
     ) -> Result<C, Failure> {
         let nodes = self.required_nodes(role)?;
         let addresses = nodes.into_iter().map(|node| node.address).collect::<Vec<_>>();
-        let mut clients = self.frontend.cache().0.lock().expect("the lock is not poisoned");
+        let mut clients = self.frontend.cache().clients.lock().expect("the lock is not poisoned");
         if let Some((cached_addresses, client)) = clients.get(&TypeId::of::<C>())
             && *cached_addresses == addresses
             && let Some(client) = client.downcast_ref::<C>()
