@@ -75,7 +75,7 @@ impl Model for Search {
     fn init_states(&self) -> Vec<Self::State> {
         let first @ Election { candidate: node, ids, .. } = self.elections[0];
         let nodes = self.elections.iter().fold(Set::default(), |all, next| all | next.group);
-        let mut state = State::new(nodes.len(), ids.len(), node);
+        let mut state = State::new(nodes.len(), ids.len(), node, first.copies);
         let voting = Voting { without: None, ..self.voting };
         let deliver_all = |state: &mut State| {
             for (from, request) in state.network.clone().iter() {
@@ -198,6 +198,7 @@ impl Search {
             candidate: group[0],
             ids: Set::of(ids.iter().copied()),
             group: Set::of(group.iter().copied()),
+            copies,
         };
         Self {
             voting: Voting { copies, without: None },
@@ -211,6 +212,12 @@ impl Search {
     fn with(self, writes: u32, crashes: &[usize], lost_disks: &[usize]) -> Self {
         let [crashes, lost_disks] = [crashes, lost_disks].map(|it| Set::of(it.iter().copied()));
         Self { budget: Budget { writes, crashes, lost_disks }, ..self }
+    }
+
+    /// Makes one of the elections that of an interim group, with fewer than r copies.
+    fn with_interim(mut self, election: usize, copies: usize) -> Self {
+        self.elections[election].copies = copies;
+        self
     }
 
     fn holds(&self, guarantee: fn(Voting, &State, usize) -> bool, now: &(State, Budget)) -> bool {
@@ -356,4 +363,20 @@ fn operator_forgets_voters_that_have_replaced_their_group() {
 fn operator_forgets_one_of_two_voters() {
     let search = Search::new(2, &[(2, &[0], &[0, 1]), (3, &[0], &[1, 2]), (4, &[0], &[0])]);
     Search { forgets: true, ..search }.with(1, &[0], &[1, 2]).check("Forget one of two", &[]);
+}
+
+#[test]
+fn group_of_two_grows_through_an_interim_group() {
+    Search::new(3, &[(2, &[0], &[0, 1]), (3, &[0], &[0, 1, 2, 3]), (4, &[0], &[2, 3, 1])])
+        .with_interim(1, 2)
+        .with(1, &[], &[0])
+        .check("Grow", &[]);
+}
+
+#[test]
+fn operator_forgets_a_lone_node_whose_second_is_catching_up() {
+    let search = Search::new(2, &[(2, &[0], &[0, 1]), (3, &[0], &[1, 0]), (4, &[0], &[1])]);
+    Search { forgets: true, ..search.with_interim(0, 1) }
+        .with(2, &[0, 1], &[0])
+        .check("Forget the first", &[Rule::MissingQuorumIsReported]);
 }

@@ -9,7 +9,7 @@ pub(crate) enum Rule {
     MajorityOfOldGroup,
     /// A candidate that has heard of no old group must not assume that there is none.
     KnownOldGroup,
-    /// A group never shrinks below r voters by itself.
+    /// A quorum never shrinks by itself.
     MinimumGroupSize,
     /// A candidate waits for the leases that its voters have confirmed, unless their holder has
     /// promised too.
@@ -50,6 +50,8 @@ pub(crate) enum Rule {
     NewDiskIsNewVoter,
     /// A candidate counts a vote only if it comes from the identity that has promised.
     ResponseFromSameVoter,
-    /// `forget` reports a loss if a majority is missing, rather than only if a quorum is.
+    /// `forget` reports a loss if a majority is missing.
     MissingMajorityIsReported,
+    /// It also does if a quorum is missing, which may be less while a group grows.
+    MissingQuorumIsReported,
 }

@@ -28,6 +28,7 @@ pub(crate) struct Item {
 pub(crate) struct Group {
     pub(crate) owner: usize,
     pub(crate) voters: Set,
+    pub(crate) copies: usize,
 }
 
 /// The groups of an id: one if the election is committed, and otherwise also the old ones.
@@ -57,11 +58,22 @@ pub(crate) struct Election {
     pub(crate) candidate: usize,
     pub(crate) ids: Set,
     pub(crate) group: Set,
+    /// The copies of an acknowledged write: r, or fewer while a small group grows.
+    pub(crate) copies: usize,
 }
 
 impl Election {
     pub(crate) fn node(self) -> usize {
         self.candidate % NODES
+    }
+
+    /// The number of nodes that must store a write, or confirm a lease.
+    pub(crate) fn quorum(self) -> usize {
+        self.copies.min(self.group.len())
+    }
+
+    pub(crate) fn is_quorum(self, nodes: Set) -> bool {
+        self.quorum() <= (nodes & self.group).len()
     }
 }
 
@@ -140,11 +152,11 @@ pub(crate) struct State {
 
 impl State {
     /// The state in which a node has just created a ring, and is the group of all ids.
-    pub(crate) fn new(nodes: usize, ids: usize, creator: usize) -> Self {
+    pub(crate) fn new(nodes: usize, ids: usize, creator: usize, copies: usize) -> Self {
         let blank =
             |identity| Node { identity, slots: smallvec![Slot::default(); ids], candidate: None };
         let mut nodes: Vec<_> = (0..nodes).map(blank).collect();
-        let groups = smallvec![Group { owner: creator, voters: Set::of([creator]) }];
+        let groups = smallvec![Group { owner: creator, voters: Set::of([creator]), copies }];
         let assignment = Assignment { term: 1, is_committed: true, groups };
         nodes[creator].slots.fill(Slot { assignment, ..Slot::default() });
         Self { nodes, latest: smallvec![None; ids], ..Self::default() }

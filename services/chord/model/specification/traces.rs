@@ -26,7 +26,7 @@ use simulator::{FaultProfile, Simulator};
 
 use crate::clients::Clients;
 use crate::set::Set;
-use crate::state::{Assignment, Election, Group, Item, NODES, Request, Response, State};
+use crate::state::{Assignment, Candidate, Election, Group, Item, NODES, Request, Response, State};
 use crate::voting::Voting;
 
 /// The ring has an id for each of the specification's nodes, and each id has this one key.
@@ -130,7 +130,8 @@ impl Replay {
 
     /// Takes the steps of a node's candidate, and executes the writes among the `stored` items.
     fn follow_candidate(&mut self, node: usize, chord: &Chord, stored: &[(usize, Item)]) {
-        let Some((Proposal { term, candidate }, interval, replicas, stage)) = chord.election()
+        let Some((Proposal { term, candidate }, interval, replicas, copies, stage)) =
+            chord.election()
         else {
             return self.voting.crash(&mut self.state, node, false);
         };
@@ -139,9 +140,17 @@ impl Replay {
             candidate: self.identities[&candidate],
             ids: ids(interval),
             group: Set::of(replicas.iter().map(number).chain([node])),
+            copies,
         };
         if self.elections.insert((term, candidate), election).is_none() {
             self.voting.campaign(&mut self.state, election).expect("the term is a new one");
+        }
+        // A promise doesn't depend on the group, so the candidate may as well have begun with the
+        // interim group that it has just chosen.
+        if let Some(candidate) = &mut self.state.nodes[node].candidate
+            && (candidate.election.term, candidate.stage) == (election.term, Stage::Prepare)
+        {
+            candidate.election = election;
         }
         self.reach(election, stage);
         for &(id, item) in stored {
@@ -247,6 +256,7 @@ impl Replay {
         Group {
             owner: identity(&real.voters[0]),
             voters: Set::of(real.voters.iter().map(identity)),
+            copies: real.copies,
         }
     }
 }
@@ -329,6 +339,12 @@ impl Traced {
             }
             Some(_) | None => (),
         }
+        // An interim group's term may end in the step in which it is won.
+        if let Some(Candidate { election, .. }) = replay.state.nodes[node].candidate
+            && effects.iter().any(|effect| is_elected(effect, election))
+        {
+            replay.reach(election, Stage::Commit);
+        }
         replay.follow_candidate(node, &self.chord, &stored);
         let Replay { voting, state, clients, values, .. } = &mut *replay;
         clients.observe(*voting, state);
@@ -340,6 +356,11 @@ impl Traced {
         }
         replay.check_node(node, &self.chord);
     }
+}
+
+fn is_elected(effect: &Effect<Chord>, election: Election) -> bool {
+    let Effect::Notify(Notification::Event(event)) = effect else { return false };
+    matches!(event, Event::Elected { term, .. } if *term == u64::from(election.term))
 }
 
 fn is_found(effect: &Effect<Chord>) -> bool {
@@ -434,7 +455,7 @@ fn run(seed: u64) -> State {
     let preload_bytes = if seed.is_multiple_of(2) { 0 } else { u64::MAX };
     let replay = Arc::new(Mutex::new(Replay {
         voting: Voting { copies, without: None },
-        state: State::new(NODES, NODES, nodes[0].0 as usize),
+        state: State::new(NODES, NODES, nodes[0].0 as usize, copies),
         running: BTreeMap::new(),
         identities: BTreeMap::new(),
         elections: BTreeMap::new(),

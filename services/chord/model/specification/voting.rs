@@ -32,11 +32,6 @@ impl Voting {
     fn has(self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
-
-    /// Whether these nodes are enough to store a write or to confirm a lease.
-    fn is_quorum(self, nodes: Set, election: Election) -> bool {
-        self.copies.min(election.group.len()) <= (nodes & election.group).len()
-    }
 }
 
 // The voter.
@@ -235,8 +230,7 @@ impl Voting {
         let Node { slots, candidate, .. } = &mut state.nodes[to.node()];
         let Some(candidate) = candidate.as_mut().filter(|_| slots[id].item == item) else { return };
         candidate.stored[id] = (candidate.stored[id] | Set::of([from])) & to.group;
-        let is_stored =
-            self.is_quorum(candidate.stored[id], to) || !self.has(Rule::WriteNeedsQuorum);
+        let is_stored = to.is_quorum(candidate.stored[id]) || !self.has(Rule::WriteNeedsQuorum);
         if is_stored && candidate.writing.contains(id) {
             candidate.writing.remove(id);
             state.latest[id] = state.latest[id].max(item);
@@ -266,7 +260,7 @@ impl Voting {
         let ids = election.ids.iter();
         let needed = candidate.needed();
         let is_fetched = ids.clone().all(|id| needed.is_subset(candidate.fetched[id]));
-        let is_copied = ids.clone().all(|id| self.is_quorum(candidate.stored[id], election));
+        let is_copied = ids.clone().all(|id| election.is_quorum(candidate.stored[id]));
         let has_all_votes = needed.is_subset(candidate.done);
         candidate.stage = match candidate.stage {
             Stage::Prepare => {
@@ -299,30 +293,33 @@ impl Voting {
     fn elect(self, candidate: &Candidate, forgotten: Option<Set>) -> Option<Set> {
         let Candidate { election, promised, .. } = *candidate;
         election.group.is_subset(nodes_of(promised)).then_some(())?;
+        // Otherwise a quorum and a majority might not share a node.
+        (election.group.len() <= 2 * election.copies).then_some(())?;
         let mut damaged = Set::default();
         for id in election.ids.iter() {
             let groups = &candidate.old[id].groups;
             if groups.is_empty() && self.has(Rule::KnownOldGroup) {
                 damaged.insert(forgotten.and(Some(id))?);
             }
-            for Group { owner, voters } in groups.iter().copied() {
+            for Group { owner, voters, copies } in groups.iter().copied() {
                 let forgotten = forgotten.unwrap_or_default();
                 let majority = voters.len() / 2 + 1;
                 let missing = voters - promised;
                 let has_votes = majority <= (voters & promised).len()
                     || missing.is_subset(forgotten)
                     || !self.has(Rule::MajorityOfOldGroup) && missing != voters;
-                let is_large_enough = self.copies.min((voters - forgotten).len())
-                    <= election.group.len()
+                let is_large_enough = copies.min((voters - forgotten).len()) <= election.quorum()
                     || !self.has(Rule::MinimumGroupSize);
                 let has_lease_ended = candidate.leases.is_empty()
                     || promised.contains(owner)
                     || !self.has(Rule::WaitForLease);
                 (has_votes && is_large_enough && has_lease_ended).then_some(())?;
-                // A majority can have elected another group, even if it was too few for a write.
-                let has_rule = self.has(Rule::MissingMajorityIsReported);
-                let limit = if has_rule { majority } else { self.copies.min(voters.len()) };
-                if missing.is_subset(forgotten) && limit <= missing.len() {
+                // A majority can have elected another group, and a quorum can have stored a write.
+                let is_damaged = majority <= missing.len()
+                    && self.has(Rule::MissingMajorityIsReported)
+                    || copies.min(voters.len()) <= missing.len()
+                        && self.has(Rule::MissingQuorumIsReported);
+                if missing.is_subset(forgotten) && is_damaged {
                     damaged.insert(id);
                 }
             }
@@ -356,9 +353,9 @@ impl Voting {
 
 impl Candidate {
     fn new_group(&self) -> Group {
-        let Election { candidate, group, .. } = self.election;
+        let Election { candidate, group, copies, .. } = self.election;
         let voters = Set::of(self.promised.iter().filter(|voter| group.contains(voter % NODES)));
-        Group { owner: candidate, voters }
+        Group { owner: candidate, voters, copies }
     }
 
     /// The nodes of the old groups that have promised. They have every acknowledged write.
@@ -398,7 +395,7 @@ impl Voting {
     /// The ids that a node serves.
     pub(crate) fn served(self, node: &Node) -> Set {
         let has_lease = |owner: &&Candidate| {
-            let is_confirmed = self.is_quorum(owner.done, owner.election);
+            let is_confirmed = owner.election.is_quorum(owner.done);
             owner.stage == Stage::Commit && (is_confirmed || !self.has(Rule::LeaseNeedsQuorum))
         };
         node.candidate
@@ -453,10 +450,18 @@ impl Voting {
         reads.all(|item| includes(item, state.latest[id]))
     }
 
-    /// An acknowledged write is on some disk, unless r disks have been lost.
+    /// An acknowledged write is on some disk, unless as many are lost as its group makes copies.
     pub(crate) fn is_durable(self, state: &State, id: usize) -> bool {
-        let mut items = state.nodes.iter().map(|node| node.slots[id].item);
-        self.copies <= state.lost.len() || items.any(|item| includes(item, state.latest[id]))
+        let latest = state.latest[id];
+        let may_be_lost = |(from, request): &(Election, Request)| {
+            matches!(request, Request::Commit(_))
+                && from.ids.contains(id)
+                && latest.is_some_and(|latest| latest.term == from.term)
+                && from.copies <= state.lost.len()
+        };
+        state.nodes.iter().any(|node| includes(node.slots[id].item, latest))
+            || self.copies <= state.lost.len()
+            || state.network.iter().any(may_be_lost)
     }
 }
 

@@ -261,7 +261,7 @@ pub(crate) const PRELOAD: Rule = rule!(
     "A node gets a copy of many keys before it takes them over",
     "store/src/replicated/preloading.rs",
     on_preload,
-    "let has_quorum"
+    "let is_serving"
 );
 pub(crate) const TELL_GROUP: Rule =
     rule!(GROUP_TEXT, "store/src/replicated.rs", respond, "PeerRequest::GetAssignments");

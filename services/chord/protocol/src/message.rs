@@ -162,6 +162,8 @@ pub struct NodeInfo {
     pub has_many_keys: bool,
     /// Whether it is waiting for its keys, and will be a member afterward.
     pub is_preloading: bool,
+    /// Whether its votes would be late.
+    pub has_slow_disk: bool,
 }
 
 impl NodeInfo {

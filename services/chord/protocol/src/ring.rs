@@ -418,6 +418,7 @@ impl Ring {
             is_aside: self.is_aside(),
             has_many_keys: self.preloading.has_many_keys,
             is_preloading: self.is_preloading(),
+            has_slow_disk: self.has_slow_disk(),
         }
     }
 }

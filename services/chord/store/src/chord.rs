@@ -90,8 +90,8 @@ impl Chord {
     }
 
     /// The node's current election: its proposal and interval, the successors in its new group,
-    /// and the step that it has reached.
-    pub fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
+    /// that group's number of copies, and the step that it has reached.
+    pub fn election(&self) -> Option<(Proposal, Interval, &[Peer], usize, Stage)> {
         self.storage.election()
     }
 
@@ -242,7 +242,7 @@ impl Protocol for Chord {
         4
     }
 
-    /// A write needs every replica's disk, and may first wait for the sync that is running there.
+    /// An election needs every replica's disk, and may first wait for the sync that is running there.
     fn syncs_per_request(&self) -> u32 {
         2
     }

@@ -17,6 +17,7 @@
 //! | `journal` | what a node syncs to its disk before it votes or acknowledges |
 //! | `anti_entropy` | finds and repairs differences between two nodes |
 //! | `preloading` | copies many keys outside of elections, so that they stay available |
+//! | `interim` | changes a group in steps if too many of its new nodes lack the keys |
 //! | `range_map` | a map from every id to a value, stored as ranges |
 //!
 //! # Guarantees
@@ -24,8 +25,8 @@
 //! - Operations on a single key are linearizable, whichever nodes are partitioned, paused or
 //!   restarted. A node that can't be sure of the answer responds with an error.
 //! - An acknowledged save or remove is synced on r nodes. The only exceptions are a ring that has
-//!   never had r nodes, and a ring that has shrunk because nodes left or the operator gave up on
-//!   them.
+//!   never had r ready nodes, and a ring that has shrunk because nodes left or the operator gave up
+//!   on them.
 //!
 //! # Limits
 //!
@@ -33,15 +34,16 @@
 //! group). Unless a majority of the group keeps its disks, the interval is unavailable until the
 //! operator gives up on those nodes.
 //!
-//! An election must copy an interval's keys first if its candidate, or all but r − 1 nodes of the
-//! new group, lack them. Leases assume that clock rates differ by less than 10%, and every node
-//! assumes that no disk returns to an earlier state. The store's size limit blocks saves, but
-//! doesn't stop an election from copying keys. A message that is delayed for longer than
-//! [`Config::tombstone_ttl`] can bring back a removed key. Listing keys is not linearizable,
-//! because a listing also shows writes that are still in progress.
+//! An election must copy an interval's keys first unless its candidate and r − 1 other nodes have
+//! all of them, as when several neighbors leave at once. Leases assume that clock rates differ by
+//! less than 10%, and every node assumes that no disk returns to an earlier state. The store's size
+//! limit blocks saves, but doesn't stop an election from copying keys. A message that is delayed
+//! for longer than [`Config::tombstone_ttl`] can bring back a removed key. Listing keys is not
+//! linearizable, because a listing also shows writes that are still in progress.
 
 mod anti_entropy;
 mod election;
+mod interim;
 mod journal;
 mod preloading;
 mod promises;
@@ -218,9 +220,9 @@ impl Storage for ReplicatedStore {
         }
     }
 
-    fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
-        let Term { proposal, interval, replicas, stage, .. } = self.term.as_ref()?;
-        Some((*proposal, *interval, replicas, *stage))
+    fn election(&self) -> Option<(Proposal, Interval, &[Peer], usize, Stage)> {
+        let Term { proposal, interval, replicas, group, stage, .. } = self.term.as_ref()?;
+        Some((*proposal, *interval, replicas, group.copies, *stage))
     }
 
     fn serve(
@@ -276,7 +278,9 @@ impl Storage for ReplicatedStore {
     ) {
         let Some(purpose) = self.calls.remove(&request_id) else { return };
         match (purpose, response) {
-            (Purpose::PreVote(pending), _) => self.request_promise(from, &pending, ring),
+            (Purpose::PreVote(pending), PeerResponse::Info(info)) => {
+                self.request_promise(from, &info, &pending, ring);
+            }
             (Purpose::Vote(pending), PeerResponse::Voted(vote)) => {
                 self.on_vote(from, &pending, sent_at, vote, ring);
             }
@@ -292,7 +296,9 @@ impl Storage for ReplicatedStore {
                 self.end_superseded_term(ring);
             }
             (Purpose::Repair(proposal), response) => self.on_repair(from, proposal, response, ring),
-            (Purpose::Preload, PeerResponse::Preloaded(is_done)) => ring.on_preloaded(is_done),
+            (Purpose::Preload, PeerResponse::Preloaded(is_done)) => {
+                self.on_preloaded(is_done, ring)
+            }
             (_, _) => ring.totals.ignored += 1,
         }
     }

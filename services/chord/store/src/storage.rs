@@ -31,7 +31,7 @@ pub(crate) trait Storage: Debug + Send {
 
     fn copies(&self, ring: &RingHandle) -> Copies;
 
-    fn election(&self) -> Option<(Proposal, Interval, &[Peer], Stage)> {
+    fn election(&self) -> Option<(Proposal, Interval, &[Peer], usize, Stage)> {
         None
     }
 

@@ -33,6 +33,7 @@ pub const RECOVERY_PERIOD: Duration = Duration::from_secs(10);
 pub const LONGEST_RECOVERY_PERIOD: Duration = Duration::from_secs(160);
 
 /// A disk is as fast as the fastest of this many syncs, so one large write doesn't make it slow.
+/// But it is no faster than the sync that is still running.
 const SYNC_SAMPLES: usize = 3;
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with more links than this pings each of them less often.
@@ -108,6 +109,8 @@ pub struct LinkMonitor {
     syncs_per_request: u32,
     /// How long the latest syncs took.
     syncs: VecDeque<Duration>,
+    /// How many rounds of pings the running sync has seen.
+    sync_rounds: Option<u32>,
     members: BTreeSet<NodeId>,
     links: BTreeMap<NodeId, Estimator>,
     /// Since when each node that is not slow yet has exceeded the tolerance.
@@ -138,6 +141,7 @@ impl LinkMonitor {
             round_trips_per_request: 2,
             syncs_per_request: 0,
             syncs: VecDeque::from([Duration::ZERO; SYNC_SAMPLES]),
+            sync_rounds: None,
             members: BTreeSet::new(),
             links: BTreeMap::new(),
             suspects: BTreeMap::new(),
@@ -227,8 +231,14 @@ impl LinkMonitor {
         }
     }
 
-    /// Records how long a sync of the node's disk has taken.
+    /// Notes that a sync of the node's disk has begun, since it may never end.
+    pub fn begin_sync(&mut self) {
+        self.sync_rounds = Some(0);
+    }
+
+    /// Records how long that sync has taken.
     pub fn on_sync(&mut self, duration: Duration) {
+        self.sync_rounds = None;
         self.syncs.pop_front();
         self.syncs.push_back(duration);
     }
@@ -250,6 +260,7 @@ impl LinkMonitor {
         if self.next_ping <= now {
             self.next_ping = now + self.ping_interval();
             self.pauses.on_event(now, self.ping_interval());
+            self.sync_rounds = self.sync_rounds.map(|rounds| rounds.saturating_add(1));
             self.update_report(now);
             let advertised = self.advertised_round_trip();
             for peer in self.links.keys().copied().collect::<Vec<_>>() {
@@ -286,7 +297,8 @@ impl LinkMonitor {
 
     /// What this node's disk adds to each round trip of a request.
     fn disk_delay(&self) -> Duration {
-        let sync = self.syncs.iter().min().copied().unwrap_or_default();
+        let running = self.ping_interval() * self.sync_rounds.unwrap_or(0).saturating_sub(1);
+        let sync = self.syncs.iter().min().copied().unwrap_or_default().max(running);
         sync * self.syncs_per_request / self.round_trips_per_request
     }
 

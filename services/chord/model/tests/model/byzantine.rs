@@ -209,6 +209,7 @@ impl ByzantineNode {
             is_aside: self.random.random(),
             has_many_keys: self.random.random(),
             is_preloading: self.random.random(),
+            has_slow_disk: self.random.random(),
         }
     }
 

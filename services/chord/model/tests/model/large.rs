@@ -133,6 +133,19 @@ impl Cluster {
         }
     }
 
+    /// Saves so much that copying a sixth of it takes about two seconds.
+    fn save_many(&mut self) -> Vec<Vec<u8>> {
+        let value = Value::from(vec![0; 400_000]);
+        let keys = keys(1_200);
+        for batch in keys.chunks(5 * self.up.len()) {
+            let save = |(key, node)| (node, key, Action::Save(value.clone()), Mode::Iterative);
+            let saves = batch.iter().map(Vec::as_slice).zip(self.up.iter().copied().cycle());
+            let saved = self.execute(saves.map(save).collect());
+            assert_eq!(saved.iter().find_map(|result| result.as_ref().err()), None);
+        }
+        keys
+    }
+
     /// Finds every key through a random node, and checks the responsible node and the number of
     /// nodes on the path. Returns the mean number of hops.
     fn find(&mut self, keys: &[Vec<u8>], max_path_nodes: usize) -> f64 {
@@ -158,10 +171,10 @@ impl Cluster {
     }
 
     /// Runs for a while, and returns the longest time for which some id was not served.
-    fn longest_outage(&mut self) -> Duration {
+    fn longest_outage(&mut self, seconds: u32) -> Duration {
         let mut outage = Duration::ZERO;
         let mut longest = Duration::ZERO;
-        for _ in 0..2_000 {
+        for _ in 0..100 * seconds {
             self.run(ms(10));
             let served: Vec<_> =
                 self.simulator.nodes().filter_map(|(_, chord)| chord.ready()).collect();
@@ -370,21 +383,13 @@ fn restart_of_one_ready_node_after_another_loses_no_keys() {
     }
 }
 
-/// Copying an average node's keys takes about two seconds.
 #[test]
 fn many_keys_stay_available_while_a_node_joins_returns_or_leaves() {
     for seed in seeds(10) {
         let mut cluster = Cluster::stable(seed, 6);
-        let value = Value::from(vec![0; 400_000]);
-        let keys = keys(1_200);
-        for batch in keys.chunks(30) {
-            let save = |(key, node)| (node, key, Action::Save(value.clone()), Mode::Iterative);
-            let saves = batch.iter().map(Vec::as_slice).zip(cluster.up.iter().copied().cycle());
-            let saved = cluster.execute(saves.map(save).collect());
-            assert_eq!(saved.iter().find_map(|result| result.as_ref().err()), None);
-        }
+        let keys = cluster.save_many();
         let assert_available = |cluster: &mut Cluster, change| {
-            let outage = cluster.longest_outage();
+            let outage = cluster.longest_outage(20);
             assert!(outage < ms(700), "seed {seed}: {outage:?} after a node {change}");
             cluster.settle(ms(30_000));
             cluster.run(ms(20_000));
@@ -401,7 +406,52 @@ fn many_keys_stay_available_while_a_node_joins_returns_or_leaves() {
         cluster.simulator.start(node);
         assert_available(&mut cluster, "returns");
         cluster.simulator.request(node, Request::Leave);
-        let outage = cluster.longest_outage();
+        let outage = cluster.longest_outage(20);
         assert!(outage < ms(700), "seed {seed}: {outage:?} after a node leaves");
+    }
+}
+
+#[test]
+fn many_keys_stay_available_while_a_ring_of_any_size_grows() {
+    for (size, added) in [(1, 1), (1, 5), (2, 1), (3, 4), (6, 2), (6, 8)] {
+        for seed in seeds(10) {
+            let mut cluster = Cluster::stable(seed, size);
+            let keys = cluster.save_many();
+            cluster.join(added);
+            let outage = cluster.longest_outage(120);
+            assert!(outage < ms(1_500), "seed {seed}: {outage:?} as {added} join {size}");
+            cluster.settle(ms(30_000));
+            let check = |key: &Vec<u8>| {
+                cluster.ring().check_copies(key_id(key, cluster.id_space), &key.clone().into())
+            };
+            keys.iter().step_by(50).try_for_each(check).expect("every copy is made in the end");
+        }
+    }
+}
+
+/// With the last delay, no sync ever ends.
+#[test]
+fn no_save_fails_when_a_disk_becomes_slow() {
+    for delay in [300, 800, 3_000, 600_000] {
+        for seed in seeds(30) {
+            let mut cluster = Cluster::stable(seed, 6);
+            cluster.run(ms(20_000));
+            let Cluster { mut simulator, id_space, up, .. } = cluster;
+            simulator.slow_down_disk(up[5], ms(delay));
+            let start = simulator.now();
+            for (number, key) in (0..).zip(keys(400)) {
+                let save = operation(key_id(&key, id_space), key, Action::Save(Value::new()));
+                let save = Request::Execute(RequestId(number), save, Mode::Iterative, TIMEOUT);
+                simulator.request_at(start + ms(50 * number), up[number as usize % 5], save);
+            }
+            let mut saved = 0;
+            simulator.run_until(start + ms(30_000), |_, step| {
+                let is_saved = |it: &&Notification| matches!(it, Notification::Completed(_, Ok(_)));
+                saved += step.notifications.iter().filter(is_saved).count();
+            });
+            assert_eq!(saved, 400, "seed {seed}, {delay} ms per sync");
+            let is_aside = simulator.node(up[5]).is_some_and(|node| node.ring().is_aside());
+            assert!(is_aside, "seed {seed}, {delay} ms per sync");
+        }
     }
 }

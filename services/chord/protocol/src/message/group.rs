@@ -2,8 +2,8 @@
 //!
 //! An interval's keys are stored on a group, which consists of the responsible node and its
 //! successors: 2r − 1 nodes, if the ring has that many. A write or a lease needs a quorum: r nodes
-//! of the group, or the whole group if it has fewer. An election needs a majority, which is never
-//! more than that. Any two of these sets share a node.
+//! of the group, or the whole group if it has fewer. An election needs a majority. Any two
+//! majorities share a node, and so do a majority and a quorum.
 
 use std::fmt::{self, Debug};
 
@@ -32,7 +32,7 @@ impl Debug for Voter {
 pub struct Group {
     /// The responsible node, then its successors.
     pub voters: Vec<Voter>,
-    /// r: the number of copies of an acknowledged write.
+    /// The number of copies of an acknowledged write: r, or fewer while a small group grows.
     pub copies: usize,
 }
 

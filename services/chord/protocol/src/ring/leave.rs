@@ -45,15 +45,25 @@ impl Ring {
     }
 
     /// Tells the neighbors and `peers` that this node is leaving, at most once per round.
-    pub(super) fn announce_leave(&mut self, mut peers: BTreeSet<Peer>, out: &mut Outbox<Self>) {
+    pub(super) fn announce_leave(&mut self, peers: BTreeSet<Peer>, out: &mut Outbox<Self>) {
         let Phase::Leaving { since, has_announced: false } = self.phase else { return };
         self.phase = Phase::Leaving { since, has_announced: true };
+        self.send_leave(peers, Purpose::Leave, out);
+    }
+
+    /// Introduces the neighbors to each other, and tells `peers` too.
+    pub(super) fn send_leave(
+        &mut self,
+        mut peers: BTreeSet<Peer>,
+        purpose: Purpose,
+        out: &mut Outbox<Self>,
+    ) {
         let predecessor = self.predecessor.clone();
         let successors = self.successors.clone();
         peers.extend(predecessor.iter().chain(successors.first()).cloned());
         let request = PeerRequest::Leave { predecessor, successors };
         for peer in peers {
-            self.call(&peer, request.clone(), Purpose::Leave, out);
+            self.call(&peer, request.clone(), purpose, out);
         }
     }
 

@@ -96,15 +96,21 @@ impl Ring {
             self.aside.handicap = handicap;
             self.wait_for_keys(); // preloading.rs
             out.notify(Upcall::Event(handicap.map_or(Event::Returned, Event::SteppedAside)));
+            // It can't wait to be asked, because a slow disk silences it after its next vote.
+            if self.has_handicap() && self.has_slow_disk() {
+                self.send_leave(BTreeSet::new(), Purpose::Ping, out); // leave.rs
+            }
         }
     }
 
-    /// Keeps a slow node's links and disk in use. The host closes idle links, so the node would
-    /// seem healthy, and an idle disk could never show that it is fast again.
+    /// Whether the disk seems slow. Only another sync can show that it is fast again.
+    pub fn has_slow_disk(&self) -> bool {
+        self.aside.needs_sync
+    }
+
+    /// Keeps a slow node's links in use. The host closes idle links, so the node would seem
+    /// healthy.
     pub(super) fn keep_measuring(&mut self, out: &mut Outbox<Self>) {
-        if self.aside.needs_sync && self.has_joined() {
-            out.notify(Upcall::MembershipChanged);
-        }
         if self.aside.handicap == Some(Handicap::BadLinks) {
             for peer in self.successors.clone() {
                 self.ping(&peer, out);

@@ -27,9 +27,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chord_protocol::{
-    Event, Group, Id, Interval, Peer, PeerRequest, Proposal, RingHandle, Step, Vote, Voter,
+    Event, Group, Id, Interval, NodeInfo, Peer, PeerRequest, Proposal, RingHandle, Step, Vote,
+    Voter,
 };
 
+use super::interim::next_group;
 use super::promises::Promises;
 use super::{Purpose, ReplicatedStore};
 use crate::storage::Storage as _;
@@ -59,9 +61,11 @@ pub(super) struct Term {
     pub(super) proposal: Proposal,
     pub(super) interval: Interval,
     pub(super) stage: Stage,
-    /// The successors in the new group.
+    /// The replicas that the ring has suggested.
+    suggested: Vec<Peer>,
+    /// The other nodes in the new group: the suggested ones, unless it is an interim group.
     pub(super) replicas: Vec<Peer>,
-    /// The new group; empty during the first stage.
+    /// The new group; without voters during the first stage.
     pub(super) group: Group,
     pub(super) promises: Promises,
     /// The nodes that have not completed the stage.
@@ -93,12 +97,17 @@ impl ReplicatedStore {
         let may_start = ring.is_member() && ring.is_accepted() && 0 < self.elections_left;
         let Some(interval) = ring.own_interval().filter(|_| may_start) else { return };
         let is_current = |term: &Term| {
-            term.interval == interval && term.replicas.iter().eq(self.wanted_replicas(ring))
+            let is_suggested = term.suggested.iter().eq(self.wanted_replicas(ring));
+            let is_interim =
+                term.replicas != term.suggested || term.group.copies < self.config.replicas;
+            let has_done_its_job = is_interim && self.leased_term(ring).is_some();
+            term.interval == interval
+                && (is_suggested && !has_done_its_job || self.is_catching_up(ring))
         };
         if self.term.as_ref().is_some_and(is_current) {
             return;
         }
-        let replicas = self.wanted_replicas(ring).cloned().collect();
+        let replicas: Vec<_> = self.wanted_replicas(ring).cloned().collect();
         self.end_term(ring);
         self.elections_left -= 1;
         let term = self.votes.highest_term.saturating_add(1);
@@ -110,8 +119,9 @@ impl ReplicatedStore {
             proposal,
             interval,
             stage: Stage::Prepare,
+            suggested: replicas.clone(),
             replicas,
-            group: Group::default(),
+            group: Group { voters: Vec::new(), copies: self.config.replicas },
             promises,
             waiting: BTreeSet::new(),
             confirmed: BTreeMap::new(),
@@ -165,9 +175,9 @@ impl ReplicatedStore {
         let Some(term) = &mut self.term else { return };
         let proposal = term.proposal;
         let copies = self.config.replicas;
-        if let Some(group) =
-            term.promises.elect(&term.replicas, copies, &self.forgotten, ring.now())
-        {
+        let elected = term.promises.elect(&term.replicas, copies, &self.forgotten, ring.now());
+        if let Some(group) = elected.and_then(|group| next_group(group, &term.promises, ring)) {
+            term.replicas = group.voters[1..].iter().map(|voter| voter.peer.clone()).collect();
             term.group = group;
             for part in term.promises.damaged_parts() {
                 self.damaged.retain(|earlier| !part.covers(*earlier, self.id_space));
@@ -187,10 +197,16 @@ impl ReplicatedStore {
     pub(super) fn request_promise(
         &mut self,
         voter: &Peer,
+        info: &NodeInfo,
         pending: &PendingVote,
         ring: &mut RingHandle,
     ) {
         let Some(term) = self.term.as_ref().filter(|term| pending.is_for(term)) else { return };
+        // Every later step would wait for the disk of a voter that has promised.
+        let is_slow = info.has_slow_disk && !info.accepts_keys() && !info.leaving;
+        if is_slow && !term.promises.is_stuck(&self.forgotten) {
+            return;
+        }
         let interval = term.interval;
         let proposal = term.proposal;
         let request = PeerRequest::Vote { interval, proposal, step: Step::Prepare };
@@ -335,7 +351,8 @@ impl ReplicatedStore {
         let is_needed = |term: &Term| {
             term.proposal == proposal && term.stage != Stage::Commit && term.waiting.contains(peer)
         };
-        if self.term.as_ref().is_some_and(|term| is_needed(term) && !term.replicas.contains(peer)) {
+        if self.term.as_ref().is_some_and(|term| is_needed(term) && !term.suggested.contains(peer))
+        {
             self.end_term(ring);
         }
     }

@@ -31,8 +31,6 @@ pub(super) struct Journal {
     pub(super) is_state_due: bool,
     next: Record,
     written: u64,
-    /// The value of `written` when the current round began.
-    written_before_round: u64,
     /// The last record that is durable by the time another node hears from this one.
     synced: u64,
     /// The records that are being synced in the background.
@@ -136,13 +134,15 @@ impl ReplicatedStore {
         }
     }
 
-    /// Called in every round.
+    /// Called in every round. A slow disk is measured in the background, because a node that fell
+    /// silent for each sync would be dropped from its groups and added again, over and over.
     pub(super) fn maintain_journal(&mut self, ring: &mut RingHandle) {
-        let journal = &mut self.journal;
-        // A node whose disk has stalled for a whole round falls silent until the disk is back. The
-        // others then replace it, which they would never do while it responds to their pings.
-        journal.is_state_due |= journal.synced < journal.written_before_round;
-        journal.written_before_round = journal.written;
+        let Journal { membership, in_background, next, .. } = &mut self.journal;
+        if let Some(membership) = membership.as_ref().filter(|_| ring.has_slow_disk())
+            && in_background.is_empty()
+        {
+            next.push(Change::State(Box::new(membership.clone()), self.votes.stored()));
+        }
         self.checkpoint_when_due(ring);
     }
 

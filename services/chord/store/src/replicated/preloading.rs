@@ -27,6 +27,8 @@ pub(super) struct Preloading {
     newcomer: Option<(Peer, Duration)>,
     /// The end of this node's latest lease, even if its term has ended since.
     pub(super) lease_end: Duration,
+    /// Until when this node may be handing ids over to a newcomer, or taking them over as one.
+    handover_end: Duration,
 }
 
 impl ReplicatedStore {
@@ -67,22 +69,30 @@ impl ReplicatedStore {
         }
     }
 
+    pub(super) fn on_preloaded(&mut self, is_done: bool, ring: &mut RingHandle) {
+        if !is_done {
+            self.preloading.handover_end = ring.now() + self.config.lease();
+        }
+        ring.on_preloaded(is_done);
+    }
+
     /// Returns whether a newcomer should take over its ids now. It waits only if that keeps them
-    /// available: this node must be serving them, and have a quorum without the newcomer.
+    /// available: this node must be serving them, or they have just gone to another newcomer.
     pub(super) fn on_preload(&mut self, from: &Peer, ring: &RingHandle) -> bool {
-        let has_quorum = self.config.replicas <= 1 + ring.successors().len();
         let is_serving = ring.now() < self.preloading.lease_end && self.serves_id_of(from, ring);
-        if !(ring.has_many_keys() && has_quorum && is_serving) {
-            self.preloading.newcomer.take_if(|(newcomer, _)| newcomer == from);
-            return true;
+        if !(ring.has_many_keys() && is_serving) {
+            let was_newcomer = self.preloading.newcomer.take_if(|(it, _)| it == from).is_some();
+            return was_newcomer || !ring.is_member() || self.preloading.handover_end <= ring.now();
         }
         // Newcomers take turns. One that has stopped responding would stall the election.
         let is_its_turn = self.newcomer(ring).is_none_or(|newcomer| newcomer == from);
         if is_its_turn && ring.may_become_predecessor(from.id) {
-            self.preloading.newcomer = Some((from.clone(), ring.now() + self.config.lease()));
+            self.preloading.handover_end = ring.now() + self.config.lease();
+            self.preloading.newcomer = Some((from.clone(), self.preloading.handover_end));
         }
         let term = self.leased_term(ring).filter(|term| term.replicas.contains(from));
         term.is_some_and(|term| term.replicated.contains_key(&from.id))
+            && !self.is_catching_up(ring)
     }
 
     fn newcomer(&self, ring: &RingHandle) -> Option<&Peer> {

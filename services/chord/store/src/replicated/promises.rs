@@ -63,7 +63,7 @@ impl Promises {
         self.promised.remove(from);
     }
 
-    fn old_groups(&self) -> impl Iterator<Item = &Group> {
+    pub(super) fn old_groups(&self) -> impl Iterator<Item = &Group> {
         self.assignments
             .parts(self.interval)
             .into_iter()
@@ -95,6 +95,17 @@ impl Promises {
     /// Whether the election has waited for a whole maintenance round.
     fn is_slow(&self) -> bool {
         1 < self.rounds
+    }
+
+    /// Whether the nodes that respond quickly have turned out to be too few.
+    pub(super) fn is_stuck(&self, forgotten: &BTreeSet<Voter>) -> bool {
+        let lacks_votes = self.old_groups().any(|old| !self.has_majority(old, forgotten));
+        self.is_slow() && (self.has_gap() || lacks_votes)
+    }
+
+    /// Whether an old voter that is alive may not have promised yet.
+    pub(super) fn expects_more(&self) -> bool {
+        !self.is_slow() && self.missing().next().is_some()
     }
 
     /// Returns the new group if the candidate may take over the interval.
@@ -130,14 +141,14 @@ impl Promises {
         old.majority() <= promised.len() || others.iter().all(|voter| forgotten.contains(*voter))
     }
 
-    /// The parts of the interval that may lose acknowledged writes, because a majority of a group
-    /// has not promised. Even if those voters are too few to store a write by themselves, they may
-    /// have elected another group that did.
+    /// The parts of the interval that may lose acknowledged writes, because a quorum or a majority
+    /// of a group has not promised. A majority may have elected another group that stored a write.
     pub(super) fn damaged_parts(&self) -> Vec<Interval> {
         let missing =
             |old: &Group| old.voters.iter().filter(|voter| !self.has_promised(voter)).count();
         let is_damaged = |Assignment { groups, .. }: &Assignment| {
-            groups.is_empty() || groups.iter().any(|old| old.majority() <= missing(old))
+            groups.is_empty()
+                || groups.iter().any(|old| old.majority().min(old.quorum()) <= missing(old))
         };
         let parts = self.assignments.parts(self.interval).into_iter();
         parts.filter(|(_, assignment)| is_damaged(assignment)).map(|(part, _)| part).collect()
@@ -150,7 +161,7 @@ impl Promises {
             let is_leaving = self.promise_of(voter).is_some_and(|(_, info)| info.leaving);
             !is_leaving && !forgotten.contains(*voter)
         };
-        old.voters.iter().filter(stays).count().min(new.copies) <= new.voters.len()
+        old.voters.iter().filter(stays).count().min(old.copies).min(new.copies) <= new.voters.len()
     }
 
     /// A lease also ends early if its holder, the first voter of the group, has promised.
@@ -196,6 +207,12 @@ impl Promises {
     pub(super) fn sources(&self) -> BTreeSet<Peer> {
         let promised = self.old_voters.iter().filter_map(|voter| self.promise_of(voter));
         promised.map(|(peer, _)| peer.clone()).collect()
+    }
+
+    /// The nodes that have promised, and are old voters in every part of the interval.
+    pub(super) fn holders(&self) -> impl Iterator<Item = Voter> {
+        let holders = self.promised.iter().filter(|(peer, _)| self.outdated_parts(peer).is_empty());
+        holders.map(|(peer, (identity, _))| Voter { peer: peer.clone(), identity: *identity })
     }
 
     /// The voters of the old groups, and all other nodes that have promised.

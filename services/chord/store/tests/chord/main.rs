@@ -33,5 +33,6 @@ fn member_info(predecessor: Option<Peer>, successors: Vec<Peer>) -> NodeInfo {
         is_aside: false,
         has_many_keys: false,
         is_preloading: false,
+        has_slow_disk: false,
     }
 }

@@ -158,7 +158,8 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 () = &mut wakeup, if next.is_some() && has_room => (),
             }
             self.faults.wait_until_resumed().await;
-            if let Some(monitor) = links.get().and_then(|links| links.monitor.as_ref()) {
+            let monitor = links.get().and_then(|links| links.monitor.as_ref());
+            if let Some(monitor) = monitor {
                 let mut monitor = monitor.lock();
                 if is_synced {
                     monitor.on_sync(self.clock.elapsed() - self.sync_began);
@@ -186,7 +187,9 @@ impl<P: Protocol, H: EffectHandler<P>> Driver<P, H> {
                 }
             }
             self.fire_timers();
-            sync = sync.or_else(|| self.begin_sync());
+            sync = sync.or_else(|| {
+                self.begin_sync().inspect(|_| monitor.iter().for_each(|it| it.lock().begin_sync()))
+            });
         }
     }
 

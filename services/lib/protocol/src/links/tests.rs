@@ -228,3 +228,17 @@ fn disk_makes_a_node_slow_only_if_every_sync_is_slow_and_requests_wait_for_it() 
         assert_eq!((!report.closer.is_empty(), report.needs_sync), (is_slow, is_slow), "{syncs:?}");
     }
 }
+
+#[test]
+fn sync_that_never_ends_makes_a_node_slow_but_a_long_one_does_not() {
+    let mut node = Node::new(2, Duration::ZERO);
+    node.monitor.syncs_per_request = 1;
+    for (seconds, is_slow) in [(3, false), (3, false), (6, true)] {
+        node.monitor.begin_sync();
+        node.run(seconds, &[NEAR, NEAR]);
+        assert_eq!(!node.monitor.report().closer.is_empty(), is_slow, "after {seconds} s");
+        node.monitor.on_sync(Duration::from_secs(seconds));
+        node.monitor.on_sync(ms(5));
+        node.run(1, &[NEAR, NEAR]);
+    }
+}

@@ -36,6 +36,9 @@ impl<P: Protocol> Simulator<P> {
         let extra = self.slow_disks.get(&node).copied().unwrap_or_default();
         let duration = self.profile.draw_sync(&mut self.random) + extra;
         self.incarnation(node).disk.sync_time = duration;
+        if let Some(monitor) = self.monitor_of(node) {
+            monitor.begin_sync();
+        }
         let serial = self.next_serial();
         self.trace_fault(node, format_args!("syncs {} records in {duration:?}", records.len()));
         self.incarnation(node).disk.sync = Some((serial, records));
@@ -50,7 +53,9 @@ impl<P: Protocol> Simulator<P> {
         let (_, records) = disk.sync.take().expect("a sync is running");
         let (effects, writes) = disk.queue.end_sync();
         let sync_time = disk.sync_time;
-        self.measure_sync(node, sync_time);
+        if let Some(monitor) = self.monitor_of(node) {
+            monitor.on_sync(sync_time);
+        }
         let mut notifications = Vec::new();
         for record in records {
             self.perform(node, Effect::Persist(record), &mut notifications);

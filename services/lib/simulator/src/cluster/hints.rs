@@ -160,10 +160,8 @@ impl<P: Protocol> Simulator<P> {
         }
     }
 
-    pub(super) fn measure_sync(&mut self, node: NodeId, duration: Duration) {
-        if let Some(Node { monitor, .. }) = self.monitors.nodes.get_mut(&node) {
-            monitor.on_sync(duration);
-        }
+    pub(super) fn monitor_of(&mut self, node: NodeId) -> Option<&mut LinkMonitor> {
+        self.monitors.nodes.get_mut(&node).map(|node| &mut node.monitor)
     }
 
     pub(super) fn schedule_piece(&mut self, arrives: Duration, from: NodeId, to: NodeId) {
