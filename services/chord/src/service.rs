@@ -45,7 +45,7 @@ use crate::id_scheme::RingConfig;
 use crate::storage::Storage;
 
 /// Increment this when older nodes can't understand the messages or don't follow the same rules.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 /// How long a stopping node waits for other nodes to take the keys.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(7);
 /// The ring repairs a crash within this time, so an operator gets no advice before it has passed.
