@@ -70,21 +70,22 @@ impl History {
         self.events.count(Bound::Excluded(&(revision, u32::MAX)), Bound::Unbounded)
     }
 
-    /// The items of a range at this revision that have since been overwritten or deleted.
+    /// The keys of a range that have been overwritten or deleted. Each comes with its item at this
+    /// revision, if that is one of the replaced ones.
     pub(crate) fn replaced_since<'a>(
         &'a self,
         revision: Revision,
         keys: &'a KeyRange,
-    ) -> impl Iterator<Item = (&'a Key, &'a Item)> {
+    ) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {
         let next = |key: &Key, revision| {
             self.replaced.range(Bound::Excluded(&(key.clone(), revision))).next().map(|(_, it)| it)
         };
         iter::successors(next(&keys.start, 0), move |event| next(&event.key, Revision::MAX))
             .take_while(|event| keys.contains(&event.key))
-            .filter_map(move |first| {
-                let event = next(&first.key, revision).filter(|event| event.key == first.key)?;
-                let item = event.previous.as_ref().filter(|item| item.mod_revision <= revision)?;
-                Some((&event.key, item))
+            .map(move |first| {
+                let event = next(&first.key, revision).filter(|event| event.key == first.key);
+                let item = event.and_then(|event| event.previous.as_ref());
+                (&first.key, item.filter(|item| item.mod_revision <= revision))
             })
     }
 

@@ -7,7 +7,7 @@
 //! | `command.rs`, `response.rs` | the requests and their results |
 //! | `limits.rs` | how a request is validated before it is proposed |
 //! | `transaction.rs` | comparisons, puts and deletions |
-//! | `range.rs`, `history.rs` | reads; a read of the past undoes the later events |
+//! | `range.rs`, `history.rs` | reads, also of the past |
 //! | `leases.rs`, `sessions.rs` | leases, sessions and their deadlines |
 //! | `restore.rs` | how a backup is loaded |
 //! | `import.rs` | commands that bring their own revisions |

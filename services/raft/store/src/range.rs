@@ -1,12 +1,11 @@
 //! Reads ranges of keys. The store keeps only the latest item for each key, so it reads an earlier
-//! revision by undoing the changes since then.
+//! revision from the items that are old enough, and from those that the history says were replaced.
 
-use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::{
-    Bounds, Field, Item, Key, KeyRange, Operation, Range, RangeOutput, Revision, Store, StoreError,
-    Value,
+    Bounds, Event, Field, Item, Key, KeyRange, Operation, Range, RangeOutput, Revision, Store,
+    StoreError, Value,
 };
 
 impl Store {
@@ -38,11 +37,11 @@ impl Store {
         match operation {
             Operation::Range(range) => {
                 let count = if range.keys.end.is_empty() { 1 } else { self.count(&range.keys) };
-                let undone = match self.events_after(range.revision) {
-                    events if events <= count => events,
-                    _ => count + self.history.count_replaced(&range.keys),
+                let past = match self.events_after(range.revision) {
+                    0 => 0,
+                    events => events.min(count) + self.history.count_replaced(&range.keys),
                 };
-                undone + range.visited(count)
+                past + range.visited(count)
             }
             Operation::Put(_) | Operation::Delete(_) => 0,
             Operation::Transaction(transaction) => {
@@ -57,43 +56,47 @@ impl Store {
         if 0 < revision { self.history.count_after(revision) } else { 0 }
     }
 
-    /// The keys that have changed since the range's revision, as they were then. It goes through
-    /// the later events or the range's `count` keys, whichever are fewer.
-    fn undo<'a>(&'a self, range: &'a Range, count: usize) -> BTreeMap<&'a Key, Option<&'a Item>> {
-        let Range { keys, revision, .. } = range;
-        let mut undone = BTreeMap::new();
-        match self.events_after(*revision) {
-            0 => (),
-            events if events <= count => {
-                let later = self.history.from(revision + 1);
-                for event in later.filter(|event| keys.contains(&event.key)) {
-                    undone.entry(&event.key).or_insert(event.previous.as_ref());
-                }
-            }
+    /// The items of a range at a revision, in order.
+    fn items_at<'a>(
+        &'a self,
+        revision: Revision,
+        keys: &'a KeyRange,
+    ) -> impl Iterator<Item = (&'a Key, &'a Item)> {
+        let is_past = 0 < revision && revision < self.head.revision;
+        let current = self.current(keys).map(move |(key, item)| {
+            (key, Some(item).filter(|item| !is_past || item.mod_revision <= revision))
+        });
+        let replaced = is_past.then(|| self.history.replaced_since(revision, keys));
+        merge(current, replaced.into_iter().flatten()).filter_map(|(key, item)| Some((key, item?)))
+    }
+
+    /// How many keys a range had at a revision. It goes through the later events or through the
+    /// range's keys, whichever are fewer.
+    fn count_at(&self, revision: Revision, keys: &KeyRange) -> usize {
+        // Counting takes two searches, and a single key needs only one.
+        let count = if keys.end.is_empty() {
+            usize::from(self.get(&keys.start).is_some())
+        } else {
+            self.count(keys)
+        };
+        match self.events_after(revision) {
+            0 => count,
+            events if count < events => self.items_at(revision, keys).count(),
             _ => {
-                let newer = self.current(keys).filter(|(_, item)| *revision < item.mod_revision);
-                undone.extend(newer.map(|(key, _)| (key, None)));
-                let replaced = self.history.replaced_since(*revision, keys);
-                undone.extend(replaced.map(|(key, item)| (key, Some(item))));
+                let later = self.history.from(revision + 1).filter(|it| keys.contains(&it.key));
+                let removed = |it: &Event| {
+                    isize::from(it.previous.is_some()) - isize::from(it.item.is_some())
+                };
+                count.saturating_add_signed(later.map(|event| removed(event)).sum())
             }
         }
-        undone
     }
 
     /// Reads at a revision that [`Self::check_revision`] accepts.
     pub(crate) fn range(&self, range: &Range) -> RangeOutput {
-        // Counting takes two searches, and a single key needs only one.
-        let mut count = if range.keys.end.is_empty() {
-            usize::from(self.get(&range.keys.start).is_some())
-        } else {
-            self.count(&range.keys)
-        };
-        let undone = self.undo(range, count);
-        count += undone.values().flatten().count();
-        count -= undone.keys().filter(|key| self.get(key).is_some()).count();
-        let unchanged = self.current(&range.keys).filter(|(key, _)| !undone.contains_key(key));
-        let earlier = undone.iter().filter_map(|(key, item)| Some((*key, (*item)?)));
-        let items = merge(unchanged, earlier).take(range.visited(count)).filter(|(_, item)| {
+        let count = self.count_at(range.revision, &range.keys);
+        let visited = self.items_at(range.revision, &range.keys).take(range.visited(count));
+        let items = visited.filter(|(_, item)| {
             range.modified.contain(item.mod_revision) && range.created.contain(item.create_revision)
         });
         let mut items = items.collect::<Vec<_>>();
@@ -148,10 +151,10 @@ impl Bounds {
 }
 
 /// Merges two sequences that are sorted by key.
-fn merge<'a>(
-    one: impl Iterator<Item = (&'a Key, &'a Item)>,
-    other: impl Iterator<Item = (&'a Key, &'a Item)>,
-) -> impl Iterator<Item = (&'a Key, &'a Item)> {
+fn merge<'a, T>(
+    one: impl Iterator<Item = (&'a Key, T)>,
+    other: impl Iterator<Item = (&'a Key, T)>,
+) -> impl Iterator<Item = (&'a Key, T)> {
     let mut one = one.peekable();
     let mut other = other.peekable();
     std::iter::from_fn(move || {
