@@ -242,7 +242,7 @@ impl Protocol for Chord {
         4
     }
 
-    /// An election needs every replica's disk, and may first wait for the sync that is running there.
+    /// An election needs every replica's disk, and may first wait for a sync that is running there.
     fn syncs_per_request(&self) -> u32 {
         2
     }
