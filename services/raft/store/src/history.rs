@@ -16,8 +16,9 @@ pub(crate) type EventKey = (Revision, u32);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct History {
     pub(crate) events: Pages<EventKey, Arc<Event>>,
-    /// The events that have overwritten or deleted an item, by key and revision.
-    replaced: Pages<(Key, Revision), Arc<Event>>,
+    /// The events that have overwritten or deleted an item, by key and revision. Each comes with
+    /// the revision of that item, so that counting follows no pointers.
+    replaced: Pages<(Key, Revision), (Revision, Arc<Event>)>,
     bytes: u64,
     /// The part of `bytes` that belongs to the oldest revision.
     oldest_bytes: u64,
@@ -30,9 +31,8 @@ fn event_bytes(event: &Event) -> u64 {
 }
 
 /// An item that was written and replaced within one revision can never be read.
-fn replaced_key(event: &Event) -> Option<(Key, Revision)> {
-    let was_readable = event.previous.as_ref()?.mod_revision < event.revision;
-    was_readable.then(|| (event.key.clone(), event.revision))
+fn replaced_revision(event: &Event) -> Option<Revision> {
+    Some(event.previous.as_ref()?.mod_revision).filter(|since| *since < event.revision)
 }
 
 impl History {
@@ -55,8 +55,8 @@ impl History {
         if self.from(0).next().is_none_or(|oldest| oldest.revision == event.revision) {
             self.oldest_bytes = self.bytes;
         }
-        if let Some(key) = replaced_key(&event) {
-            self.replaced.insert(key, event.clone());
+        if let Some(since) = replaced_revision(&event) {
+            self.replaced.insert((event.key.clone(), event.revision), (since, event.clone()));
         }
         self.events.insert((event.revision, number), event);
     }
@@ -78,15 +78,22 @@ impl History {
         keys: &'a KeyRange,
     ) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {
         let next = |key: &Key, revision| {
-            self.replaced.range(Bound::Excluded(&(key.clone(), revision))).next().map(|(_, it)| it)
+            self.replaced.range(Bound::Excluded(&(key.clone(), revision))).next()
         };
-        iter::successors(next(&keys.start, 0), move |event| next(&event.key, Revision::MAX))
-            .take_while(|event| keys.contains(&event.key))
-            .map(move |first| {
-                let event = next(&first.key, revision).filter(|event| event.key == first.key);
-                let item = event.and_then(|event| event.previous.as_ref());
-                (&first.key, item.filter(|item| item.mod_revision <= revision))
+        iter::successors(next(&keys.start, 0), move |((key, _), _)| next(key, Revision::MAX))
+            .take_while(|((key, _), _)| keys.contains(key))
+            .map(move |((key, _), _)| {
+                let found = next(key, revision)
+                    .filter(|((found, _), (since, _))| found == key && *since <= revision);
+                (key, found.and_then(|(_, (_, event))| event.previous.as_ref()))
             })
+    }
+
+    /// How many of a range's items at this revision have since been overwritten or deleted.
+    pub(crate) fn count_replaced_since(&self, revision: Revision, keys: &KeyRange) -> usize {
+        let all = self.replaced.range(Bound::Included(&(keys.start.clone(), 0)));
+        let within = all.take(self.count_replaced(keys));
+        within.filter(|((_, until), (since, _))| (*since..*until).contains(&revision)).count()
     }
 
     /// How often the keys of a range have been overwritten or deleted.
@@ -102,8 +109,8 @@ impl History {
         let events = self.events.range(Bound::Unbounded).map(|(_, event)| event);
         for event in events.take_while(|event| event.revision < revision) {
             self.bytes -= event_bytes(event);
-            if let Some(key) = replaced_key(event) {
-                self.replaced.remove(&key);
+            if replaced_revision(event).is_some() {
+                self.replaced.remove(&(event.key.clone(), event.revision));
             }
         }
         self.events.remove_before(&(revision, 0));

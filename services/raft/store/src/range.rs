@@ -81,7 +81,11 @@ impl Store {
         };
         match self.events_after(revision) {
             0 => count,
-            events if count < events => self.items_at(revision, keys).count(),
+            events if count < events => {
+                let items = self.items.range(Bound::Included(&keys.start)).take(count);
+                items.filter(|(_, item)| item.mod_revision <= revision).count()
+                    + self.history.count_replaced_since(revision, keys)
+            }
             _ => {
                 let later = self.history.from(revision + 1).filter(|it| keys.contains(&it.key));
                 let removed = |it: &Event| {
