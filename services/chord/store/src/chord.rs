@@ -170,7 +170,7 @@ impl Chord {
                 self.storage.serve(caller, attempt, operation, ring);
             }
             Upcall::Created => self.storage.on_created(ring),
-            Upcall::MembershipChanged => self.storage.on_joined(ring),
+            Upcall::MembershipChanged => self.storage.on_membership_changed(ring),
             Upcall::OtherRing => self.storage.on_other_ring(),
             Upcall::Round => self.storage.on_round(ring),
             Upcall::Found(lookup, found) => self.storage.on_found(lookup, found, ring),

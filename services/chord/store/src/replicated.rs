@@ -400,6 +400,10 @@ impl Storage for ReplicatedStore {
         self.remember_neighbors(ring);
     }
 
+    fn on_membership_changed(&mut self, ring: &RingHandle) {
+        self.update_membership(ring);
+    }
+
     /// The terms and groups of one ring mean nothing in another. No group has this node yet, so no
     /// election relies on its promises.
     fn on_other_ring(&mut self) {

@@ -98,8 +98,10 @@ pub(crate) trait Storage: Debug + Send {
 
     fn on_start(&mut self, _ring: &RingHandle) {}
 
-    /// Also handles [`Upcall::MembershipChanged`](chord_protocol::Upcall::MembershipChanged).
     fn on_joined(&mut self, _ring: &RingHandle) {}
+
+    /// The node has run for long enough not to count as crashing.
+    fn on_membership_changed(&mut self, _ring: &RingHandle) {}
 
     fn on_other_ring(&mut self) {}
 

@@ -429,18 +429,20 @@ fn many_keys_stay_available_while_a_ring_of_any_size_grows() {
     }
 }
 
-/// With the last delay, no sync ever ends.
+/// With the last delay, no sync ever ends. Before the node steps aside, it writes a checkpoint and
+/// may note that it has run for ten seconds.
 #[test]
 fn no_save_fails_when_a_disk_becomes_slow() {
     for delay in [300, 800, 3_000, 600_000] {
         for seed in seeds(30) {
             let mut cluster = Cluster::stable(seed, 6);
-            cluster.run(ms(20_000));
+            cluster.run(ms(4_000 + 300 * seed));
+            let value = Value::from(vec![0; 400_000]);
             let Cluster { mut simulator, id_space, up, .. } = cluster;
             simulator.slow_down_disk(up[5], ms(delay));
             let start = simulator.now();
-            for (number, key) in (0..).zip(keys(400)) {
-                let save = operation(key_id(&key, id_space), key, Action::Save(Value::new()));
+            for (number, key) in (0..400).zip(keys(60).into_iter().cycle()) {
+                let save = operation(key_id(&key, id_space), key, Action::Overwrite(value.clone()));
                 let save = Request::Execute(RequestId(number), save, Mode::Iterative, TIMEOUT);
                 simulator.request_at(start + ms(50 * number), up[number as usize % 5], save);
             }

@@ -96,14 +96,14 @@ impl Ring {
             self.aside.handicap = handicap;
             self.wait_for_keys(); // preloading.rs
             out.notify(Upcall::Event(handicap.map_or(Event::Returned, Event::SteppedAside)));
-            // It can't wait to be asked, because a slow disk silences it after its next vote.
-            if self.has_handicap() && self.has_slow_disk() {
+            // Its neighbors' questions are slow to arrive, or get stuck behind its next vote.
+            if handicap == Some(Handicap::BadLinks) {
                 self.send_leave(BTreeSet::new(), Purpose::Ping, out); // leave.rs
             }
         }
     }
 
-    /// Whether the disk seems slow. Only another sync can show that it is fast again.
+    /// Whether the disk seems slow, in which case the layer above must keep syncing it.
     pub fn has_slow_disk(&self) -> bool {
         self.aside.needs_sync
     }

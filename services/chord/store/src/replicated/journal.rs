@@ -27,7 +27,7 @@ pub(super) struct Journal {
     /// `None` until the node has joined. No group includes it before that, so no election relies on
     /// its votes.
     pub(super) membership: Option<Membership>,
-    /// Whether the next record must contain the membership and the votes.
+    /// Whether the membership and the votes must be synced before the node sends anything else.
     pub(super) is_state_due: bool,
     next: Record,
     written: u64,
@@ -73,6 +73,20 @@ impl ReplicatedStore {
     pub(super) fn remember_neighbors(&mut self, ring: &RingHandle) {
         self.journal.membership = ring.membership();
         self.journal.is_state_due = true;
+    }
+
+    /// Records a change of the membership that no other node relies on.
+    pub(super) fn update_membership(&mut self, ring: &RingHandle) {
+        self.journal.membership = ring.membership();
+        self.repeat_state();
+    }
+
+    /// Writes the membership and the votes in the background. If a node with a slow disk fell
+    /// silent for this, its groups would drop it and add it again, and then wait for its votes.
+    fn repeat_state(&mut self) {
+        if let Some(membership) = self.journal.membership.clone() {
+            self.journal.next.push(Change::State(Box::new(membership), self.votes.stored()));
+        }
     }
 
     /// Does something once all changes so far are durable.
@@ -134,14 +148,10 @@ impl ReplicatedStore {
         }
     }
 
-    /// Called in every round. A slow disk is measured in the background, because a node that fell
-    /// silent for each sync would be dropped from its groups and added again, over and over.
+    /// Called in every round. Only another sync can show that a slow disk is fast again.
     pub(super) fn maintain_journal(&mut self, ring: &mut RingHandle) {
-        let Journal { membership, in_background, next, .. } = &mut self.journal;
-        if let Some(membership) = membership.as_ref().filter(|_| ring.has_slow_disk())
-            && in_background.is_empty()
-        {
-            next.push(Change::State(Box::new(membership.clone()), self.votes.stored()));
+        if ring.has_slow_disk() && self.journal.in_background.is_empty() {
+            self.repeat_state();
         }
         self.checkpoint_when_due(ring);
     }
@@ -151,10 +161,10 @@ impl ReplicatedStore {
         let limit = 2 * self.store.bytes() + self.config.checkpoint_bytes;
         if limit < journal.bytes && !journal.is_checkpointing {
             journal.is_checkpointing = true;
-            journal.is_state_due = true;
             journal.bytes = 0;
             journal.changed_bytes = 0;
             journal.next.push(Change::BeginCheckpoint);
+            self.repeat_state();
             self.after_sync(AfterSync::Checkpoint(None), ring);
         }
     }
