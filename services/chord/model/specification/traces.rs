@@ -128,8 +128,13 @@ impl Replay {
         }
     }
 
-    /// Takes the steps of a node's candidate, and executes the writes among the `stored` items.
+    /// Executes the writes among the `stored` items, and then takes the steps of the candidate.
     fn follow_candidate(&mut self, node: usize, chord: &Chord, stored: &[(usize, Item)]) {
+        for &(id, item) in stored {
+            if self.state.nodes[node].slots[id].item < Some(item) {
+                self.voting.write(&mut self.state, node, id, item).expect("the node may write");
+            }
+        }
         let Some((Proposal { term, candidate }, interval, replicas, copies, stage)) =
             chord.election()
         else {
@@ -153,11 +158,6 @@ impl Replay {
             candidate.election = election;
         }
         self.reach(election, stage);
-        for &(id, item) in stored {
-            if self.state.nodes[node].slots[id].item < Some(item) {
-                self.voting.write(&mut self.state, node, id, item).expect("the node may write");
-            }
-        }
     }
 
     /// Returns a request's counterpart, after checking that the specification has sent it.
