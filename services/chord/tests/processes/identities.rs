@@ -151,7 +151,7 @@ async fn false_identity_is_rejected() {
         let two = ring.state(2).await.node;
         let node = |node: u64, address: &str| Handshake {
             system: "chord".into(),
-            version: 4,
+            version: 5,
             cluster: cluster.into(),
             node,
             name: node.to_string(),
