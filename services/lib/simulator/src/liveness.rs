@@ -178,7 +178,8 @@ fn draw_slowdown(node: &str, random: &mut StdRng) -> String {
     match random.random_range(0..8_u32) {
         0 => return format!("slow-disk {node} {}ms", random.random_range(300..=2_000)),
         // The node is fast for just long enough to return, unless it must stay out for longer.
-        1 => return format!("relapse {node} 7s {}s", random.random_range(12..=15)),
+        // The first relapse is allowed, so it must be over within the settling time.
+        1 => return format!("relapse {node} 7s {}s", random.random_range(12..=13)),
         _ => (),
     }
     let shortest = 10 << random.random_range(0..9_u32);
