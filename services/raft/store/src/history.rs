@@ -100,7 +100,8 @@ impl History {
     pub(crate) fn count_replaced(&self, keys: &KeyRange) -> usize {
         let end = match keys.end_bound() {
             Bound::Included(key) => Bound::Included((key.clone(), Revision::MAX)),
-            end => end.map(|key| (key.clone(), 0)),
+            Bound::Excluded(key) => Bound::Excluded((key.clone(), 0)),
+            Bound::Unbounded => Bound::Unbounded,
         };
         self.replaced.count(Bound::Included(&(keys.start.clone(), 0)), end.as_ref())
     }
